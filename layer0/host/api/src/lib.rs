@@ -15,6 +15,7 @@ mod confinement;
 mod conflict;
 mod credential;
 mod drain;
+mod encryption;
 mod exec;
 mod features;
 mod file;
@@ -26,8 +27,10 @@ mod job;
 mod join;
 mod layers;
 mod log_search;
+mod master_keys;
 mod omit;
 mod package;
+mod peers;
 mod platform_line;
 mod prefix;
 mod services;
@@ -57,6 +60,10 @@ pub use credential::{
     HOST_API_VARIABLE, OwnHost,
 };
 pub use drain::{Drain, DrainFormat, DrainSet, DrainStatus, SinkFraming, SinkOptions};
+pub use encryption::{
+    EncryptionChange, EncryptionMode, EncryptionSeed, EncryptionStatus, MIN_WIREGUARD_MTU,
+    PeerProbe, PeerStatus, WIREGUARD_PORT,
+};
 pub use exec::{DOWNLOAD_COMMAND, ExecRequest, UPLOAD_COMMAND};
 pub use file::{InvalidFile, JobFile};
 pub use floating_ip::{FloatingIp, FloatingIpSetting, FloatingIpStatus, HEALTH_CHECK_PATH};
@@ -75,7 +82,9 @@ pub use join::{
 };
 pub use layers::{LayerCheck, LayerDamage};
 pub use log_search::{LogFilter, LogLine, LogPage, LogPosition, LogQuery, LogRange};
+pub use master_keys::MasterKeys;
 pub use package::{PackageState, PackageStatus};
+pub use peers::{InvalidKey, Peer, PeerList, PublicKey};
 pub use platform_line::{PlatformLine, PlatformSource};
 pub use prefix::{InvalidTemplate, PrefixTemplate};
 pub use services::is_platform_service;

@@ -12,6 +12,7 @@ use crate::overlay::Overlay;
 use crate::policy::Policy;
 use crate::ruleset::PortRange;
 use crate::subnet::Subnet;
+use crate::wireguard::WireGuardConfig;
 
 /// The only guarded port that database servers need.
 pub(crate) const DISCOVERD_PORT: u16 = 1111;
@@ -59,6 +60,8 @@ pub struct Config {
     pub fast_path: bool,
     /// The nft program; a name without a path is searched in PATH.
     pub nft: PathBuf,
+    /// Applies while encryption is on.
+    pub wireguard: WireGuardConfig,
 }
 
 impl Config {
@@ -87,6 +90,7 @@ impl Config {
             quarantine: Duration::from_secs(60),
             fast_path: true,
             nft: PathBuf::from("nft"),
+            wireguard: WireGuardConfig::default(),
         }
     }
 

@@ -16,6 +16,7 @@ use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage};
 use rtnetlink::packet_route::link::{
     InfoData, InfoKind, InfoVeth, LinkAttribute, LinkInfo, LinkMessage,
 };
+use rtnetlink::packet_route::route::{RouteAttribute, RouteMetric};
 use rtnetlink::packet_route::tc::{
     TcAttribute, TcBpfFlags, TcFilterBpf, TcFilterBpfOption, TcHandle, TcMessage, TcOption,
 };
@@ -261,14 +262,45 @@ pub(crate) async fn set_up_job(
     handle: &Handle,
     ip: Ipv4Addr,
     subnet: Subnet,
+    route_mtu: Option<u32>,
 ) -> Result<(), LinkError> {
     bring_up(handle, "lo").await?;
     let index = index_of(handle, "eth0").await?;
     let address = handle.address().add(index, IpAddr::V4(ip), subnet.prefix_len());
     request("add address to", "eth0", address.execute()).await?;
     bring_up(handle, "eth0").await?;
-    let route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(subnet.bridge_ip()).build();
-    request("add the default route of", "eth0", handle.route().add(route).execute()).await
+    set_default_route(handle, subnet, route_mtu).await
+}
+
+/// Inside a job's namespace. Without an MTU, that of the interface applies.
+pub(crate) async fn set_default_route(
+    handle: &Handle,
+    subnet: Subnet,
+    mtu: Option<u32>,
+) -> Result<(), LinkError> {
+    let mut route = RouteMessageBuilder::<Ipv4Addr>::new().gateway(subnet.bridge_ip()).build();
+    route.attributes.extend(mtu.map(|mtu| RouteAttribute::Metrics(vec![RouteMetric::Mtu(mtu)])));
+    request("set the default route of", "eth0", handle.route().add(route).replace().execute()).await
+}
+
+/// The name and the MTU of the link with this address.
+pub(crate) async fn with_address(
+    handle: &Handle,
+    ip: Ipv4Addr,
+) -> Result<Option<(String, u32)>, LinkError> {
+    let all: Vec<AddressMessage> =
+        request("list", "addresses", handle.address().get().execute().try_collect()).await?;
+    let Some(found) = all.iter().find(|it| local_address(it) == Some(IpAddr::V4(ip))) else {
+        return Ok(None);
+    };
+    let links = handle.link().get().match_index(found.header.index).execute();
+    let links: Vec<LinkMessage> = request("look up", "a link", links.try_collect()).await?;
+    Ok(links.first().and_then(|link| {
+        let mtu = link.attributes.iter().find_map(|attribute| {
+            if let LinkAttribute::Mtu(mtu) = attribute { Some(*mtu) } else { None }
+        });
+        Some((name_of(link)?.to_owned(), mtu?))
+    }))
 }
 
 async fn set_only_address(

@@ -50,6 +50,8 @@ macro_rules! names {
 names! {
     /// The bridge of a host's jobs. Names of links have at most 15 characters.
     BridgeName("bridge", 15),
+    /// The WireGuard device of a host.
+    DeviceName("WireGuard device", 15),
     /// The nftables table of a host (one of family inet, one of family netdev, same name).
     TableName("nftables table", 32),
     /// The prefix of a host's veth links; eight hexadecimal digits of the address follow.

@@ -3,6 +3,8 @@
 //! Every change is stored before it is made in the kernel, so that [`Network::restore`] can finish
 //! or undo it after a crash. Changes are made one at a time.
 
+mod encryption;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::Ipv4Addr;
@@ -17,6 +19,7 @@ use netplan::Block;
 use parking_lot::MutexGuard;
 use tokio::sync::Mutex;
 
+use self::encryption::Encryption;
 use crate::addresses::{Lease, NoAddress};
 use crate::coexistence::{self, Traffic};
 use crate::config::Config;
@@ -30,6 +33,7 @@ use crate::overlay::Overlay;
 use crate::ruleset::{FloatingPorts, RemoteGroups};
 use crate::state_file::{NetworkState, StateFile};
 use crate::subnet::Subnet;
+use crate::wireguard::{self, Tunnel};
 use crate::{forwarding, namespace, ruleset};
 
 /// A user job may use an eighth of the kernel's connection table, and at least so many connections.
@@ -58,6 +62,9 @@ pub struct Network {
     loaded: parking_lot::Mutex<Option<String>>,
     /// Why the exceptions in iptables could not be added at the last attempt.
     exceptions_error: parking_lot::Mutex<Option<String>>,
+    encryption: Mutex<Encryption>,
+    /// WireGuard as the rules and new jobs need it. It changes only while `state` is locked.
+    tunnel: parking_lot::Mutex<Option<Tunnel>>,
 }
 
 /// What [`Network::restore`] found and removed.
@@ -110,6 +117,8 @@ impl Network {
         let store =
             StateFile::open(&config.data_dir).map_err(io_error("create the state directory"))?;
         let mut state = store.load().map_err(io_error("read network.json"))?;
+        let stored = wireguard::State::load(&config.data_dir);
+        let stored = stored.map_err(io_error("read wireguard.json"))?;
         let clock = SystemClock::start();
         forget_lost_links(&config, &mut state, clock.mono()).await?;
         let nft = Nft::new(config.nft.clone());
@@ -131,6 +140,8 @@ impl Network {
             remote_groups,
             loaded,
             exceptions_error,
+            tunnel: parking_lot::Mutex::new(stored.tunnel()),
+            encryption: Mutex::new(Encryption::new(stored)),
         };
         let mut state = network.state.lock().await;
         network.number_groups(&mut state);
@@ -310,7 +321,8 @@ impl Network {
         let state = self.state.lock().await;
         let overlay = state.overlay.as_ref();
         let network = state.subnet.map(|subnet| self.config.job_network(subnet, overlay));
-        Traffic::new(&self.config, network, overlay.filter(|_| network.is_some()))
+        let traffic = Traffic::new(&self.config, network, overlay.filter(|_| network.is_some()));
+        traffic.with_wireguard(self.tunnel.lock().as_ref())
     }
 
     /// Looks for the tunnel device, which the overlay may create at any time. Until it is found,
@@ -446,6 +458,7 @@ impl Network {
     /// Removes everything this host has created in the kernel, and restores `ip_forward`.
     pub async fn teardown(self) -> Result<(), NetworkError> {
         self.restore(&BTreeSet::new()).await?;
+        self.remove_encryption().await?;
         let mut state = self.state.lock().await;
         if state.floating_ip.is_some() {
             FloatingAddress::remove().await?;
@@ -478,7 +491,7 @@ impl Network {
         network: &JobNetwork,
         rules: &str,
     ) -> Result<(), NetworkError> {
-        let ip = lease.ip;
+        let (ip, mtu) = (lease.ip, self.job_mtu(network.mtu));
         let subnet = state.subnet.ok_or(NetworkError::NotConfigured)?;
         let netns = namespace::create(network.netns.clone())
             .await
@@ -491,7 +504,7 @@ impl Network {
         forwarding::disable_ipv6(&network.veth).map_err(io_error("set up the job's link"))?;
         let inside = namespace::run_inside(netns, move || async move {
             let links =
-                link::with_netlink(async |handle| link::set_up_job(&handle, ip, subnet).await);
+                link::with_netlink(async |handle| link::set_up_job(&handle, ip, subnet, mtu).await);
             links.await?;
             forwarding::set_up_job().map_err(io_error("set up the job's namespace"))
         });
@@ -630,6 +643,10 @@ impl Network {
         let mut rules =
             ruleset::complete(&self.config, state.subnet, overlay, &hosts, leases, &remote);
         rules.extend(state.floating_ip.iter().map(|it| ruleset::floating_ip(&self.config, it)));
+        let tunnel = self.tunnel.lock().clone();
+        rules.extend(
+            tunnel.map(|it| wireguard::rules::chains(&self.config, &it, state.subnet, overlay)),
+        );
         self.nft.load(&rules).await?;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;

@@ -56,6 +56,8 @@ fn rules(hook: Hook, bridge: &str, traffic: &Traffic) -> Vec<String> {
         Hook::Forward => matches.push(format!("-o {bridge}")),
         Hook::Input => {
             matches.extend(traffic.tunnel.iter().map(|device| format!("-i {device}")));
+            // The MTU probe uses ICMP.
+            matches.extend(traffic.wireguard.iter().map(|device| format!("-i {device} -p icmp")));
             let routed = traffic.network.filter(|_| traffic.is_routed);
             matches.extend(routed.map(|network| format!("-s {network}")));
             let port = |(protocol, port)| format!("-p {protocol} -m {protocol} --dport {port}");

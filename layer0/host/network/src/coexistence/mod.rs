@@ -11,20 +11,17 @@ mod tables;
 mod tests;
 
 use std::io;
-use std::process::Stdio;
-use std::time::Duration;
 
 use host_api::NetworkConflict;
 use netplan::Block;
-use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use self::conflicts::{Machine, Needs};
 use crate::config::Config;
 use crate::overlay::{Overlay, OverlayBackend};
+use crate::program::run;
+use crate::wireguard::Tunnel;
 
-/// Timeout for the programs, which normally exit within milliseconds.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// With systemd-resolved, the second file has the real name servers.
 const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
@@ -39,6 +36,8 @@ pub(crate) struct Traffic {
     is_routed: bool,
     /// The guarded ports with their protocols. The host's own table limits them to members.
     ports: Vec<(&'static str, u16)>,
+    /// The name of the WireGuard device, if there is one.
+    wireguard: Option<String>,
 }
 
 impl Traffic {
@@ -56,7 +55,15 @@ impl Traffic {
             tunnel: overlay.and_then(Overlay::device),
             is_routed: backend == Some(OverlayBackend::Routes),
             ports: tcp.chain(udp).collect(),
+            wireguard: None,
         }
+    }
+
+    /// Adds WireGuard's port, which is open to all addresses because it responds only to peers.
+    pub(crate) fn with_wireguard(mut self, tunnel: Option<&Tunnel>) -> Self {
+        self.ports.extend(tunnel.map(|tunnel| ("udp", tunnel.port)));
+        self.wireguard = tunnel.map(|tunnel| tunnel.device.clone());
+        self
     }
 }
 
@@ -109,26 +116,4 @@ pub(crate) async fn conflicts(
 /// Empty if iptables is not installed or cannot read the table, which nft then shows.
 async fn list_iptables() -> String {
     run(Command::new("iptables").args(["--wait", "-S"]), "").await.unwrap_or_default()
-}
-
-/// Runs a program and returns its standard output.
-async fn run(command: &mut Command, input: &str) -> io::Result<String> {
-    command.env_clear().env("PATH", "/usr/sbin:/sbin:/usr/bin:/bin").kill_on_drop(true);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let program = command.as_std().get_program().display().to_string();
-    let work = async {
-        let mut child = command.spawn()?;
-        if let Some(mut pipe) = child.stdin.take() {
-            // If the program exits early, its standard error contains the reason.
-            let _ = pipe.write_all(input.as_bytes()).await;
-        }
-        child.wait_with_output().await
-    };
-    let failed = |cause: &dyn std::fmt::Display| io::Error::other(format!("{program}: {cause}"));
-    let output = tokio::time::timeout(TIMEOUT, work).await.map_err(|error| failed(&error))?;
-    let output = output.map_err(|error| failed(&error))?;
-    if !output.status.success() {
-        return Err(failed(&String::from_utf8_lossy(&output.stderr).trim()));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

@@ -11,4 +11,5 @@ mod life_cycle;
 mod reachability;
 mod sources;
 mod teams;
+mod wireguard;
 mod world;
