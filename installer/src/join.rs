@@ -4,12 +4,15 @@
 mod admission;
 
 use std::convert::Infallible;
+use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use clap::Args;
-use host_api::{HostClient, JoinRequest, JoinResponse, JoinToken};
+use host_api::{
+    EncryptionMode, EncryptionSeed, HostClient, JoinRequest, JoinResponse, JoinToken, Peer,
+};
 use kit_ids::HostId;
 use operator::{BootstrapOptions, Growth, Joined, hinted, stdout};
 
@@ -51,6 +54,11 @@ pub trait IdentifyHost: Fn(&[String], &Path) -> anyhow::Result<HostId> {}
 
 impl<F: Fn(&[String], &Path) -> anyhow::Result<HostId>> IdentifyHost for F {}
 
+/// Given the daemon's arguments and the host's address, returns a new WireGuard private key and the host's entry.
+pub trait CreateKey: AsyncFnOnce(&[String], Ipv4Addr) -> anyhow::Result<(String, Peer)> {}
+
+impl<F: AsyncFnOnce(&[String], Ipv4Addr) -> anyhow::Result<(String, Peer)>> CreateKey for F {}
+
 fn load(data_dir: &Path) -> anyhow::Result<Option<Joined>> {
     let path = data_dir.join(FILE);
     let joined = match std::fs::read(&path) {
@@ -60,10 +68,15 @@ fn load(data_dir: &Path) -> anyhow::Result<Option<Joined>> {
     joined.map(Some).with_context(|| format!("cannot read {}", path.display()))
 }
 
-fn save(joined: &Joined, data_dir: &Path) -> anyhow::Result<()> {
-    let (path, text) = (data_dir.join(FILE), serde_json::to_vec(joined)?);
+fn save(
+    data_dir: &Path,
+    name: &str,
+    value: &impl serde::Serialize,
+    mode: u32,
+) -> anyhow::Result<()> {
+    let (path, text) = (data_dir.join(name), serde_json::to_vec(value)?);
     std::fs::create_dir_all(data_dir)
-        .and_then(|()| kit_atomic_file::replace(&path, &text, 0o644))
+        .and_then(|()| kit_atomic_file::replace(&path, &text, mode))
         .with_context(|| format!("cannot write {}", path.display()))
 }
 
@@ -72,6 +85,7 @@ pub async fn run(
     mut args: JoinArgs,
     version: &str,
     identify: impl IdentifyHost,
+    create_key: impl CreateKey,
     import_images: impl ImportImages,
     find_conflicts: impl FindConflicts,
 ) -> anyhow::Result<()> {
@@ -92,22 +106,36 @@ pub async fn run(
     if let Some(word) = args.daemon.iter().find(is_reserved) {
         return Err(hinted(format!("join sets the daemon's {word} itself"), "omit it after --"));
     }
-    let id = identify(&[init::configured_args(), args.daemon.clone()].concat(), &args.data_dir)?;
+    let daemon_args = [init::configured_args(), args.daemon.clone()].concat();
+    let id = identify(&daemon_args, &args.data_dir)?;
     let joined = match (load(&args.data_dir)?, token) {
         (Some(joined), None) => joined,
         (Some(joined), Some(token)) if joined.id == join_id(&token) => joined,
         (earlier, Some(token)) => {
             let address = admission::own_address(&token)?;
-            let mut request = JoinRequest { id, address, version: version.into(), dry_run: true };
+            let created = create_key(&daemon_args, address).await;
+            let no_wireguard = created.as_ref().err().map(|error| format!("{error:#}"));
+            let (private_key, wireguard) = created.ok().unzip();
+            let version = version.to_owned();
+            let mut request =
+                JoinRequest { id, address, version, dry_run: true, wireguard, no_wireguard };
             let offer = admission::send(&token, &request).await?;
             check(&args.data_dir, earlier.as_ref(), &offer, find_conflicts).await?;
             request.dry_run = false;
-            let JoinResponse { peers, setup } = admission::send(&token, &request).await?;
+            let JoinResponse { peers, setup, encryption: mode, wireguard_peers } =
+                admission::send(&token, &request).await?;
             init::add_args(&[setup.daemon_args, args.daemon.clone()].concat())?;
             init::set_peers(address, &peers)?;
+            // Also without encryption, which replaces what the machine has of an earlier cluster.
+            let private_key = private_key.unwrap_or_default();
+            let seed = EncryptionSeed { mode, private_key, peers: wireguard_peers };
+            save(&args.data_dir, EncryptionSeed::FILE, &seed, 0o600)?;
             let joined = Joined { id: join_id(&token), address, peers };
-            save(&joined, &args.data_dir)?;
+            save(&args.data_dir, FILE, &joined, 0o644)?;
             stdout(&format!("{} admitted this host as {address}\n", token.addr.ip()));
+            if mode >= EncryptionMode::Sending {
+                stdout("traffic to the other hosts is encrypted with WireGuard\n");
+            }
             joined
         }
         (None, None) => return Err(admission::missing_token()),
@@ -127,7 +155,7 @@ fn join_id(token: &JoinToken) -> String {
 async fn check(
     data_dir: &Path,
     earlier: Option<&Joined>,
-    JoinResponse { peers, setup }: &JoinResponse,
+    JoinResponse { peers, setup, .. }: &JoinResponse,
     find_conflicts: impl FindConflicts,
 ) -> anyhow::Result<()> {
     // Every host of a cluster has discoverd's volume.

@@ -77,6 +77,22 @@ pub(crate) struct DaemonArgs {
     /// TCP ports of the platform's databases that apps may reach.
     #[arg(long, value_delimiter = ',')]
     database_ports: Vec<u16>,
+    /// Public IP address at which other hosts reach WireGuard, if this host is behind one-to-one NAT.
+    #[arg(long, value_name = "IP")]
+    wireguard_endpoint: Option<Ipv4Addr>,
+    /// UDP port of WireGuard.
+    #[arg(long, value_name = "PORT", default_value_t = host_api::WIREGUARD_PORT)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..))]
+    wireguard_port: u16,
+    /// MTU of the WireGuard device. Defaults to the link's MTU minus 80. All hosts use the smallest value.
+    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1280..=8920))]
+    wireguard_mtu: Option<u32>,
+    /// Name that the WireGuard device gets when encryption is turned on.
+    #[arg(long, value_name = "NAME", default_value = "flynnwg0")]
+    wireguard_device: host_network::DeviceName,
+    /// Path of wireguard-go, which tests use on kernels without WireGuard.
+    #[arg(long, hide = true, env = "FLYNN_WIREGUARD_GO")]
+    wireguard_go: Option<PathBuf>,
     /// Maximum number of jobs that are started concurrently.
     #[arg(long, default_value_t = 4)]
     max_job_concurrency: usize,
@@ -223,6 +239,26 @@ pub(crate) fn identify(args: &[String], data_dir: &Path) -> anyhow::Result<HostI
     id.map_err(|error| error.downcast().map_or_else(|other| other, |it: startup::Permanent| it.0))
 }
 
+/// A new WireGuard private key, and the entry that a daemon with these arguments would have.
+pub(crate) async fn create_key(
+    args: &[String],
+    address: Ipv4Addr,
+) -> anyhow::Result<(String, host_api::Peer)> {
+    let command = DaemonArgs::augment_args(clap::Command::new("daemon")).no_binary_name(true);
+    let args = DaemonArgs::from_arg_matches(&command.try_get_matches_from(args)?)?;
+    Ok(wireguard_config(&args).new_identity(address).await?)
+}
+
+fn wireguard_config(args: &DaemonArgs) -> host_network::WireGuardConfig {
+    host_network::WireGuardConfig {
+        device: args.wireguard_device.clone(),
+        port: args.wireguard_port,
+        endpoint: args.wireguard_endpoint,
+        mtu: args.wireguard_mtu,
+        userspace: args.wireguard_go.clone(),
+    }
+}
+
 fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
     let external_ip = match args.external_ip {
         Some(ip) => ip,
@@ -280,6 +316,7 @@ fn network_config(
         fast_path: !args.no_fast_path,
         closed_networks: args.closed_networks.clone(),
         isolate_apps: args.isolate_apps,
+        wireguard: wireguard_config(args),
         database_ports: match args.database_ports.as_slice() {
             [] => defaults.database_ports.clone(),
             ports => ports.iter().copied().collect(),

@@ -127,7 +127,8 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         }
         Command::Install(args) => install::run(args, import_images, find_conflicts).await?,
         Command::Join(args) => {
-            join::run(args, VERSION, daemon::identify, import_images, find_conflicts).await?;
+            let (identify, create_key) = (daemon::identify, daemon::create_key);
+            join::run(args, VERSION, identify, create_key, import_images, find_conflicts).await?;
         }
         Command::Update(args) => update::run(args, import_images).await?,
         Command::Init(args) => init::run(&args)?,

@@ -138,6 +138,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     let host = Arc::new(open(config, deps, tasks.clone(), url)?);
     set_partition_weights(&host).await;
     crate::members::apply(&host).await;
+    crate::encryption::apply(&host).await;
     restore_network(&host).await;
     runner::adopt_all(&host).await?;
     let router = crate::http::router(host.clone());
@@ -152,6 +153,8 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("follow the tunnel", follow_tunnel(host.clone()));
     tasks.spawn_until_stop("keep the firewall", keep_firewall(host.clone()));
     tasks.spawn_until_stop("keep iptables exceptions", keep_exceptions(host.clone()));
+    tasks.spawn_until_stop("keep WireGuard", crate::encryption::keep(host.clone()));
+    tasks.spawn_until_stop("WireGuard peers", crate::encryption::exchange_peers(host.clone()));
     tasks.spawn_until_stop("disk reserve", crate::disk_reserve::keep(host.clone()));
     tasks.spawn_until_stop("limit logs", crate::disk_reserve::limit_logs(host.clone()));
     tasks.spawn_until_stop("growing volumes", crate::disk_reserve::volumes::keep(host.clone()));

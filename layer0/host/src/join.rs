@@ -14,7 +14,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::State;
 use axum::routing::post;
-use host_api::{JOIN_PATH, JoinSetup, JoinToken, NewJoinToken};
+use host_api::{EncryptionMode, JOIN_PATH, JoinSetup, JoinToken, NewJoinToken};
 use kit_clock::Mono;
 use kit_http::{ApiError, Json, ServeOptions};
 use kit_ids::HostId;
@@ -87,7 +87,11 @@ pub(crate) async fn create_token(
     port.tokens.insert(digest(&secret), issued);
     tracing::info!(uses = new.uses, seconds = new.valid_seconds, "issued a join token");
     let expires_at = (host.clock.wall().since_epoch() + lifetime).as_secs();
-    Ok(Json(JoinToken { addr: port.addr, expires_at, pin: port.pin.to_string(), secret }))
+    // With WireGuard, a new host may be outside of this host's NAT.
+    let (mode, list) = host.network.peer_list().await;
+    let own = list.get(host.config.external_ip).filter(|_| mode >= EncryptionMode::Sending);
+    let addr = own.map_or(port.addr, |own| SocketAddrV4::new(*own.endpoint.ip(), port.addr.port()));
+    Ok(Json(JoinToken { addr, expires_at, pin: port.pin.to_string(), secret }))
 }
 
 /// `DELETE /host/join-tokens`

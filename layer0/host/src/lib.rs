@@ -9,6 +9,7 @@ mod cpu_weights;
 mod credential;
 mod daemon;
 mod disk_reserve;
+mod encryption;
 mod floating_ip;
 mod host;
 mod http;

@@ -5,12 +5,17 @@ use std::fmt;
 use std::net::Ipv4Addr;
 
 use async_trait::async_trait;
-use host_api::{JobOwner, NetworkConflict};
+use host_api::{
+    EncryptionMode, EncryptionSeed, EncryptionStatus, JobOwner, NetworkConflict, PeerList,
+    PeerProbe,
+};
 use host_network::{
-    Block, Confinement, FloatingPorts, JobNetwork, JobRequest, Network, NetworkError, Overlay,
-    Restored, Subnet,
+    Block, Confinement, EncryptionError, FloatingPorts, JobNetwork, JobRequest, Network,
+    NetworkError, Overlay, Restored, Subnet,
 };
 use kit_ids::JobId;
+
+const NO_WIREGUARD: &str = "this network has no WireGuard";
 
 /// What the daemon needs of a host's network; see [`Network`].
 #[async_trait]
@@ -67,6 +72,35 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn keep_exceptions(&self) {}
     /// What in the machine's firewalls and routes conflicts with a job network and public ports.
     async fn conflicts(&self, _network: Option<Block>, _ports: &[u16]) -> Vec<NetworkConflict> {
+        Vec::new()
+    }
+    /// The state of WireGuard.
+    async fn encryption(&self) -> EncryptionStatus {
+        EncryptionStatus {
+            unsupported: Some(NO_WIREGUARD.to_owned()),
+            ..EncryptionStatus::default()
+        }
+    }
+    /// Sets how the host uses WireGuard.
+    async fn set_encryption(&self, _: EncryptionMode) -> Result<(), EncryptionError> {
+        Err(EncryptionError::Refused(NO_WIREGUARD.to_owned()))
+    }
+    /// The mode, and all hosts including this one.
+    async fn peer_list(&self) -> (EncryptionMode, PeerList) {
+        Default::default()
+    }
+    /// Merges a list into the host's, and returns the result.
+    async fn merge_peers(&self, _: PeerList) -> Result<PeerList, EncryptionError> {
+        Err(EncryptionError::Refused(NO_WIREGUARD.to_owned()))
+    }
+    /// Stores the identity that the host got when it joined.
+    async fn import_seed(&self, _: EncryptionSeed) -> Result<(), EncryptionError> {
+        Err(EncryptionError::Refused(NO_WIREGUARD.to_owned()))
+    }
+    /// Applies the stored state of WireGuard, and repairs it.
+    async fn keep_encryption(&self) {}
+    /// Probes the tunnel to all peers.
+    async fn probe_peers(&self) -> Vec<PeerProbe> {
         Vec::new()
     }
 }
@@ -126,5 +160,26 @@ impl NetworkDriver for Network {
     }
     async fn conflicts(&self, network: Option<Block>, ports: &[u16]) -> Vec<NetworkConflict> {
         Self::conflicts(self, network, ports).await
+    }
+    async fn encryption(&self) -> EncryptionStatus {
+        Self::encryption(self).await
+    }
+    async fn set_encryption(&self, mode: EncryptionMode) -> Result<(), EncryptionError> {
+        Self::set_encryption(self, mode).await
+    }
+    async fn peer_list(&self) -> (EncryptionMode, PeerList) {
+        Self::peer_list(self).await
+    }
+    async fn merge_peers(&self, list: PeerList) -> Result<PeerList, EncryptionError> {
+        Self::merge_peers(self, list).await
+    }
+    async fn import_seed(&self, seed: EncryptionSeed) -> Result<(), EncryptionError> {
+        Self::import_seed(self, seed).await
+    }
+    async fn keep_encryption(&self) {
+        Self::keep_encryption(self).await;
+    }
+    async fn probe_peers(&self) -> Vec<PeerProbe> {
+        Self::probe_peers(self).await
     }
 }

@@ -8,7 +8,7 @@ use kit_http::{ClientError, Ignored, Request};
 use kit_ids::HostId;
 use serde::{Deserialize, Serialize};
 
-use crate::HostClient;
+use crate::{EncryptionMode, HostClient, Peer, PeerList};
 
 /// The only path on the join port, which is the port after that of the host API.
 pub const JOIN_PATH: &str = "/join";
@@ -115,12 +115,18 @@ impl<'de> Deserialize<'de> for JoinToken {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinRequest {
     pub id: HostId,
-    /// The new host's address, which must be the request's source.
+    /// The new host's address. The request must come from it, or from the endpoint in `wireguard`.
     pub address: Ipv4Addr,
     pub version: String,
     /// Check the request, but neither admit the host nor use the token.
     #[serde(default)]
     pub dry_run: bool,
+    /// The new host's entry, which a cluster with encryption requires.
+    #[serde(default)]
+    pub wireguard: Option<Peer>,
+    /// Why it has none, with the next step.
+    #[serde(default)]
+    pub no_wireguard: Option<String>,
 }
 
 /// The response to `POST /join`.
@@ -129,6 +135,12 @@ pub struct JoinResponse {
     /// The other members, the issuer first.
     pub peers: Vec<Ipv4Addr>,
     pub setup: JoinSetup,
+    /// The issuer's mode, which the new host adopts.
+    #[serde(default)]
+    pub encryption: EncryptionMode,
+    /// Includes the new host, except after a dry run.
+    #[serde(default)]
+    pub wireguard_peers: PeerList,
 }
 
 impl HostClient {

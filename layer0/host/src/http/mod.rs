@@ -5,6 +5,7 @@ mod callers;
 mod credential;
 mod direct;
 mod drains;
+mod encryption;
 mod exec;
 mod floating_ip;
 pub(crate) mod health;
@@ -12,6 +13,7 @@ mod jobs;
 mod layers;
 mod log_search;
 mod logged;
+mod master_keys;
 mod package;
 mod sinks;
 mod status;
@@ -63,6 +65,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
             get(credential::status).put(credential::take).post(credential::change),
         )
         .route("/host/credential/key", get(credential::key))
+        .route("/host/master-keys", get(master_keys::get).put(master_keys::add))
         .route("/host/floating-ip", get(floating_ip::status).put(floating_ip::set))
         .route("/host/floating-ip/check", post(floating_ip::check))
         .route("/host/draining", post(status::draining))
@@ -91,6 +94,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/logs", post(drains::append_lines))
         .route("/sinks", get(sinks::list))
         .route("/sinks/{id}", put(sinks::put).delete(sinks::remove))
+        .merge(encryption::routes(host.clone()))
         .layer(from_fn_with_state(host.clone(), callers::check))
         .route(crate::floating_ip::CLAIM_PATH, post(floating_ip::claim));
     kit_http::finish(routes.with_state(host))

@@ -157,6 +157,7 @@ pub(super) async fn members(
     State(host): State<Arc<Host>>,
     Json(change): Json<MemberChange>,
 ) -> Result<(), ApiError> {
+    crate::encryption::revoke(&host, &change.remove).await?;
     members::change(&host, change).await.map_err(|error| store_error(&error))
 }
 

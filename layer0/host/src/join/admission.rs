@@ -6,7 +6,9 @@ use std::sync::Arc;
 use axum::Extension;
 use axum::extract::{ConnectInfo, State};
 use futures_util::future::join_all;
-use host_api::{Credential, HostClient, JoinRequest, JoinResponse, MemberChange};
+use host_api::{
+    Credential, EncryptionMode, HostClient, JoinRequest, JoinResponse, MemberChange, Peer, PeerList,
+};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use kit_auth::Credentials;
@@ -15,7 +17,7 @@ use kit_http::{ApiError, Json};
 use super::{Issued, digest};
 use crate::host::Host;
 use crate::http::store_error;
-use crate::{credential, members};
+use crate::{credential, encryption, members};
 
 pub(super) async fn join(
     State(host): State<Arc<Host>>,
@@ -34,7 +36,14 @@ pub(super) async fn join(
     let admitted: Vec<_> = tokens.values().flat_map(|token| token.used_by.clone()).collect();
     let token = tokens.get_mut(&digest(&password));
     let token = token.filter(|token| host.clock.mono() < token.expires).ok_or_else(unknown)?;
-    check(&host, token, &request, peer)?;
+    let (mode, mut list) = host.network.peer_list().await;
+    let entry = wireguard_peer(&request, mode, &list)?;
+    check_source(
+        request.address,
+        peer,
+        entry.as_ref().filter(|_| mode >= EncryptionMode::Sending),
+    )?;
+    check(&host, token, &request)?;
 
     let JoinRequest { id, address, .. } = request;
     let mut others = members::addresses(&host);
@@ -52,6 +61,13 @@ pub(super) async fn join(
         )));
     }
     if !request.dry_run {
+        if let Some(entry) = entry {
+            list.admit(entry);
+            let merged = host.network.merge_peers(list).await;
+            list = merged.map_err(|error| encryption::api_error(&error))?;
+            // Hosts that miss this get the list at their next exchange.
+            join_all(responding.iter().map(|((_, client), _)| client.merge_peers(&list))).await;
+        }
         let change = MemberChange { add: vec![address], remove: Vec::new() };
         members::change(&host, change.clone()).await.map_err(|error| store_error(&error))?;
         tracing::info!(%id, %address, "admitted a host with a join token");
@@ -60,21 +76,60 @@ pub(super) async fn join(
         join_all(responding.iter().map(|((_, client), _)| client.change_members(&change))).await;
     }
     let peers = std::iter::once(host.config.external_ip).chain(others).collect();
-    Ok(Json(JoinResponse { peers, setup: token.setup.clone() }))
+    let setup = token.setup.clone();
+    Ok(Json(JoinResponse { peers, setup, encryption: mode, wireguard_peers: list }))
 }
 
-fn check(
-    host: &Host,
-    token: &Issued,
+/// The new host's entry, if the cluster uses WireGuard.
+fn wireguard_peer(
     request: &JoinRequest,
-    peer: SocketAddr,
-) -> Result<(), ApiError> {
-    let (address, source) = (request.address, peer.ip().to_canonical());
-    if source != address {
+    mode: EncryptionMode,
+    list: &PeerList,
+) -> Result<Option<Peer>, ApiError> {
+    if mode == EncryptionMode::Off {
+        return Ok(None);
+    }
+    let address = request.address;
+    let Some(entry) = request.wireguard.clone().filter(|entry| entry.address == address) else {
+        let cause =
+            request.no_wireguard.as_deref().unwrap_or("install the cluster's version on it");
         return Err(ApiError::conflict(format!(
-            "the request of {address} came from {source}: hosts must reach each other without NAT"
+            "traffic between the hosts is encrypted, and the new host cannot use WireGuard: {cause}"
+        )));
+    };
+    if list.revoked.contains(&entry.public_key) {
+        return Err(ApiError::conflict(
+            "the new host's key is revoked: run `flynn-host join` again",
+        ));
+    }
+    // Machines in different private networks can have the same address.
+    if let Some(known) =
+        list.get(address).filter(|known| known.endpoint.ip() != entry.endpoint.ip())
+    {
+        return Err(ApiError::conflict(format!(
+            "the host at {} already has the address {address}: change the new host's address, or run \
+             `flynn-host forget {address}`",
+            known.endpoint.ip()
         )));
     }
+    Ok(Some(entry))
+}
+
+/// Only a host that is reached through the tunnel, and so has an `entry`, can be behind NAT.
+fn check_source(address: Ipv4Addr, peer: SocketAddr, entry: Option<&Peer>) -> Result<(), ApiError> {
+    let source = peer.ip().to_canonical();
+    if source == address || entry.is_some_and(|entry| source == *entry.endpoint.ip()) {
+        return Ok(());
+    }
+    let hint = match entry {
+        Some(_) => format!("behind one-to-one NAT, add `-- --wireguard-endpoint {source}`"),
+        None => "without encryption, hosts must reach each other without NAT".to_owned(),
+    };
+    Err(ApiError::conflict(format!("the request of {address} came from {source}: {hint}")))
+}
+
+fn check(host: &Host, token: &Issued, request: &JoinRequest) -> Result<(), ApiError> {
+    let address = request.address;
     let is_used_up = match token.used_by.contains_key(&address) {
         true => host.settings.now().forgotten.contains(&address),
         false => token.used_by.len() >= token.uses,

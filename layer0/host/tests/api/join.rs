@@ -4,10 +4,12 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use host_api::{
-    JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken, MemberChange, NewJoinToken,
+    EncryptionMode, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken, MemberChange,
+    NewJoinToken, Peer,
 };
 use kit_http::ClientError;
 
+use crate::encryption::{peer, seed};
 use crate::mock_host::{Machine, Running, TIMEOUT};
 
 const ISSUER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
@@ -29,7 +31,7 @@ async fn issue(host: &Running, valid_seconds: u64, uses: usize) -> Result<JoinTo
 
 fn request() -> JoinRequest {
     let (id, version) = ("host2".parse().unwrap(), "dev".to_owned());
-    JoinRequest { id, address: NEW, version, dry_run: false }
+    JoinRequest { id, address: NEW, version, dry_run: false, wireguard: None, no_wireguard: None }
 }
 
 async fn join(token: &JoinToken, request: &JoinRequest) -> Result<JoinResponse, ClientError> {
@@ -81,6 +83,39 @@ async fn only_a_valid_request_with_a_valid_token_admits_a_host() {
     let refused = join(&token, &request()).await.unwrap_err().to_string();
     assert!(refused.contains("already been used"), "{refused}");
     assert!(machine.known_hosts().is_empty());
+    host.stop().await;
+}
+
+#[tokio::test]
+async fn an_encrypted_cluster_exchanges_keys_and_admits_hosts_behind_nat() {
+    let machine = Machine::new();
+    let (private, taken) = (Ipv4Addr::new(127, 0, 3, 1), Ipv4Addr::new(127, 0, 3, 2));
+    seed(&machine, &[peer(ISSUER, 'a'), peer(taken, 'b')]);
+    let host = start(&machine).await;
+    let token = issue(&host, 600, 1).await.unwrap();
+    let behind_nat = |address, key| Peer { address, ..peer(NEW, key) };
+    let with =
+        |peer: Peer| JoinRequest { address: peer.address, wireguard: Some(peer), ..request() };
+    let without = JoinRequest { no_wireguard: Some("install wg".to_owned()), ..request() };
+    for (request, expected) in [
+        (without, "cannot use WireGuard: install wg"),
+        (with(peer(private, 'c')), "--wireguard-endpoint 127.0.0.1"),
+        (with(behind_nat(taken, 'c')), "already has the address 127.0.3.2"),
+    ] {
+        let refused = join(&token, &request).await.unwrap_err().to_string();
+        assert!(refused.contains(expected), "{refused}");
+    }
+    join(&token, &JoinRequest { dry_run: true, ..with(behind_nat(private, 'c')) }).await.unwrap();
+    assert_eq!(machine.wireguard_peers().get(private), None);
+
+    // An interrupted join comes back with another key.
+    for key in ['d', 'c'] {
+        let response = join(&token, &with(behind_nat(private, key))).await.unwrap();
+        assert_eq!(response.encryption, EncryptionMode::Required);
+        assert_eq!(response.wireguard_peers, machine.wireguard_peers());
+        assert_eq!(response.wireguard_peers.get(private), Some(&behind_nat(private, key)));
+    }
+    assert_eq!(machine.wireguard_peers().revoked, [peer(NEW, 'd').public_key].into());
     host.stop().await;
 }
 

@@ -5,9 +5,11 @@
 mod captures;
 mod credential;
 mod drains;
+mod encryption;
 mod jobs;
 mod join;
 mod log_search;
+mod master_keys;
 mod members;
 mod mock_host;
 mod registration;

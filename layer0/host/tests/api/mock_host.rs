@@ -8,13 +8,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Barrier, Mutex};
 use std::time::Duration;
 
-use host_api::{Event, EventKind, HostClient, Job, JobEvents, Mountspec};
+use host_api::{
+    EncryptionMode, EncryptionSeed, Event, EventKind, HostClient, Job, JobEvents, Mountspec,
+    PeerList,
+};
 use host_container::protocol::{
     ClientFrame, Decoder, ExitRecord, JobSpec, Notice, Order, SOCKET_NAME, SPOOL_NAME,
     ServiceReport, State, StateReport, Stream, SupervisorFrame,
 };
 use host_image::{Form, LayerStore};
-use host_network::{JobNetwork, JobRequest, NetworkError, Restored, Subnet};
+use host_network::{EncryptionError, JobNetwork, JobRequest, NetworkError, Restored, Subnet};
 use kit_ids::JobId;
 use kit_tasks::Tasks;
 use tokio::sync::oneshot;
@@ -30,6 +33,7 @@ pub(crate) const JOB_IP: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 9);
 #[derive(Debug, Default)]
 struct MockNetwork {
     known_hosts: Mutex<Vec<Ipv4Addr>>,
+    wireguard: Mutex<(EncryptionMode, PeerList)>,
 }
 
 #[async_trait::async_trait]
@@ -59,6 +63,18 @@ impl host::NetworkDriver for MockNetwork {
         Ok(())
     }
     async fn set_overlay(&self, _: host_network::Overlay) -> Result<(), NetworkError> {
+        Ok(())
+    }
+    async fn peer_list(&self) -> (EncryptionMode, PeerList) {
+        self.wireguard.lock().unwrap().clone()
+    }
+    async fn merge_peers(&self, list: PeerList) -> Result<PeerList, EncryptionError> {
+        let mut state = self.wireguard.lock().unwrap();
+        state.1.merge(list);
+        Ok(state.1.clone())
+    }
+    async fn import_seed(&self, seed: EncryptionSeed) -> Result<(), EncryptionError> {
+        *self.wireguard.lock().unwrap() = (seed.mode, seed.peers);
         Ok(())
     }
 }
@@ -407,6 +423,10 @@ impl Machine {
     /// The addresses that the firewall accepts.
     pub(crate) fn known_hosts(&self) -> Vec<Ipv4Addr> {
         self.network.known_hosts.lock().unwrap().clone()
+    }
+
+    pub(crate) fn wireguard_peers(&self) -> PeerList {
+        self.network.wireguard.lock().unwrap().1.clone()
     }
 
     pub(crate) fn data(&self) -> PathBuf {
