@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod dns;
 mod domain;
 mod order;
 mod problem;
@@ -13,6 +14,7 @@ pub mod test_server;
 mod tests;
 mod transport;
 
+pub use dns::{Connect, Connecting, DnsEndpoints, DnsNetwork, DnsProvider, RecordName};
 pub use domain::{is_public, is_valid_for_order};
 pub use order::{
     Authority, AuthorityError, ChallengeKind, ExternalAccount, Issued, PendingOrder, Proof, Session,

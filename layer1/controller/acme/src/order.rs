@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use instant_acme::{
     Account, AccountCredentials, AuthorizationStatus, ChallengeType, Error, ExternalAccountKey,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Identifier, NewAccount, NewOrder, Order, OrderStatus, Problem, RetryPolicy,
 };
 
 use crate::problem::{Cause, OrderError};
@@ -259,7 +259,7 @@ impl Session {
         }
         match order.poll_ready(&POLL_POLICY).await {
             Ok(OrderStatus::Ready) => {}
-            Ok(_) | Err(Error::Api(_)) => return Err(refusal(&mut order, &domain).await),
+            Ok(_) | Err(Error::Api(_)) => return Err(refusal(&mut order, &domain, &kind).await),
             Err(error) => return Err(failed(error)),
         }
         let key_pem = order.finalize().await.map_err(failed)?;
@@ -273,14 +273,17 @@ impl Session {
 }
 
 /// Why the authority refused an order. The reason is with the challenge that failed.
-async fn refusal(order: &mut Order, domain: &str) -> OrderError {
-    let of_order =
-        order.state().error.as_ref().map(|problem| OrderError::reported(domain, problem));
+async fn refusal(order: &mut Order, domain: &str, kind: &ChallengeType) -> OrderError {
+    let reported = |problem: &Problem| match *kind == ChallengeType::Dns01 {
+        true => OrderError::reported_for_dns(domain, problem),
+        false => OrderError::reported(domain, problem),
+    };
+    let of_order = order.state().error.as_ref().map(reported);
     let mut authorizations = order.authorizations();
     while let Some(Ok(mut authorization)) = authorizations.next().await {
         let Ok(state) = authorization.refresh().await else { break };
         if let Some(problem) = state.challenges.iter().find_map(|one| one.error.as_ref()) {
-            return OrderError::reported(domain, problem);
+            return reported(problem);
         }
     }
     of_order.unwrap_or_else(|| {

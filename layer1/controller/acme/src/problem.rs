@@ -17,6 +17,8 @@ pub enum Cause {
     Refused,
     /// The authority accepts no further orders for now.
     RateLimited,
+    /// Previews have used their weekly share of new certificates. Nothing was requested.
+    OverBudget,
 }
 
 impl Cause {
@@ -28,6 +30,7 @@ impl Cause {
             Self::Validation => "validation",
             Self::Refused => "refused",
             Self::RateLimited => "rate limited",
+            Self::OverBudget => "over budget",
         }
     }
 
@@ -38,6 +41,7 @@ impl Cause {
             Self::Validation,
             Self::Refused,
             Self::RateLimited,
+            Self::OverBudget,
         ];
         all.into_iter().find(|cause| cause.as_str() == name)
     }
@@ -87,6 +91,19 @@ impl OrderError {
             Self::new(Cause::Unreachable, text)
         };
         Self { retry_after, ..error }
+    }
+
+    /// Like [`Self::reported`] for a DNS challenge, where the domain's address does not matter.
+    pub(crate) fn reported_for_dns(domain: &str, problem: &Problem) -> Self {
+        if !problem.r#type.as_deref().is_some_and(|kind| kind.ends_with(":unauthorized")) {
+            return Self::reported(domain, problem);
+        }
+        let text = format!(
+            "the certificate authority did not find the TXT record for {domain}: check that the zone's public name \
+             servers receive changes: {}",
+            detail(problem)
+        );
+        Self::new(Cause::Validation, text)
     }
 
     /// What the authority reports (RFC 8555, 6.7).
@@ -152,6 +169,11 @@ fn detail(problem: &Problem) -> String {
         [] => problem.r#type.clone().unwrap_or_else(|| "no reason".to_owned()),
         all => all.join("; "),
     };
+    one_line(&text)
+}
+
+/// Another server's text, fit for a message.
+pub(crate) fn one_line(text: &str) -> String {
     let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
     line.chars().filter(|character| !character.is_control()).take(MAX_DETAIL).collect()
 }

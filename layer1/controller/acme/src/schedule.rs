@@ -49,6 +49,7 @@ impl Failures {
             Some(Cause::Validation) if self.count < 2 => (MINUTE, MINUTE, 1),
             Some(Cause::Validation) => (10 * MINUTE, DAY, self.count - 1),
             Some(Cause::Refused | Cause::RateLimited) => (60 * MINUTE, DAY, self.count),
+            Some(Cause::OverBudget) => (60 * MINUTE, 60 * MINUTE, 1),
         };
         let doubled = first.saturating_mul(1_u32 << count.saturating_sub(1).min(16));
         let half = doubled.min(longest) / 2;
