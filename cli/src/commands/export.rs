@@ -47,7 +47,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let mut parts = Parts::new()?;
     parts.add_json(archive::APP, &app)?;
     let app = app.value;
-    let routes: Value = controller.app_routes_as(&name).await?;
+    let mut routes: Value = controller.app_routes_as(&name).await?;
+    archive::routes::remove_shared_keys(&mut routes);
     parts.add_json(archive::ROUTES, &routes)?;
     for route in serde_json::from_value::<Vec<Route>>(routes).unwrap_or_default() {
         archive::routes::warn_of_missing_secrets(&route, context)?;
@@ -61,7 +62,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         parts.add_json(archive::SCHEDULES, &added)?;
     }
     let mut missing = Vec::new();
-    if let Some(release) = optional(controller.app_release_as(&name).await)? {
+    let release: Option<Lossless<Release>> = optional(controller.app_release_as(&name).await)?;
+    if let Some(mut release) = release {
+        leave_out_write_only(&mut release.value, context)?;
         add_release(&controller, &name, &release, &mut parts, context).await?;
         let (app_of, env) = ((&controller, name.as_str()), &release.value.env);
         archive::resources::export(app_of, env, &mut parts, args.quiet, context).await?;
@@ -85,6 +88,17 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let message = format!("{}\nThe rest of the app was exported.", missing.join("\n"));
     Err(Error::msg(message).hint("use --no-volumes to export the app without volumes"))
+}
+
+/// A placeholder is of no use outside its app.
+fn leave_out_write_only(release: &mut Release, context: &mut Context<'_>) -> Result<()> {
+    let names = controller_api::write_only::unset_all(release).join(", ");
+    if names.is_empty() {
+        return Ok(());
+    }
+    context.stderr(format!(
+        "warning: the export leaves out write-only variables and references to them: {names}"
+    ))
 }
 
 async fn add_release(

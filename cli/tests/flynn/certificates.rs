@@ -56,3 +56,25 @@ async fn settings_are_changed_one_by_one() {
     assert!(password.len() == 32 && !demo.proxy.changes().concat().contains(password), "{done:?}");
     assert_eq!(demo.get(&path).await.ok()["settings"]["users"][0]["name"], "ann");
 }
+
+#[tokio::test]
+async fn the_wildcard_is_set_up_with_credentials_from_stdin() {
+    let demo = Demo::start().await;
+    let (controller, user) = (&demo.proxy, &demo.user);
+    assert!(user.flynn("cluster wildcard").await.out.contains("none"));
+    let set = "cluster wildcard cloudflare --token-file -";
+    let refused = user.flynn_answering(set, "SECRET\n").await;
+    assert!(refused.status == 1 && refused.err.contains("certificates are off"), "{refused:?}");
+
+    let status = |mut certificate: serde_json::Value| {
+        certificate["domain"] = json!("*.flynn.test");
+        (certificate["next_order"], certificate["routes"]) =
+            (json!("2026-12-21T09:15:00Z"), json!(2));
+        json!({ "provider": "cloudflare", "certificates": [certificate] }).to_string()
+    };
+    controller.answer("PUT /domain/wildcard", &status(json!({})));
+    controller.answer("GET /domain/wildcard", &status(json!({ "problem": "no TXT record" })));
+    let failed = user.flynn_answering(set, "SECRET\n").await;
+    assert!(failed.status == 1 && failed.out.contains("no TXT record"), "{failed:?}");
+    assert_eq!(controller.last_body("PUT /domain/wildcard")["credentials"], "SECRET\n");
+}

@@ -2,11 +2,13 @@
 
 use std::net::SocketAddr;
 
-use acme::{ExternalAccount, is_public, is_valid_for_order};
+use acme::{DnsEndpoints, ExternalAccount, is_public, is_valid_for_order};
 use kit_http::Proxy;
 
 /// The value of `ACME_DIRECTORY` that disables automatic certificates.
 const OFF: &str = "off";
+/// The default of `ACME_PREVIEW_BUDGET` with a public CA. Let's Encrypt issues 50 a week for a registered domain.
+const PREVIEW_BUDGET: u32 = 20;
 
 #[derive(Clone, Debug)]
 pub struct CertificateSettings {
@@ -18,6 +20,10 @@ pub struct CertificateSettings {
     pub ca_cert: Option<String>,
     /// The webhook that sets DNS records. With one, all domains use DNS challenges.
     pub dns_hook: Option<String>,
+    /// Where the built-in DNS providers connect to.
+    pub dns_endpoints: DnsEndpoints,
+    /// How many new certificates previews may get in seven days; `None` for no limit.
+    pub preview_budget: Option<u32>,
     /// The customer account at a CA that requires one.
     pub external_account: Option<ExternalAccount>,
     /// The outbound proxy for the CA and the webhook.
@@ -42,6 +48,8 @@ pub enum CertificateSettingsError {
     Directory(String),
     #[error("ACME_EAB_KID and ACME_EAB_HMAC_KEY must be set together, and the key must be base64")]
     ExternalAccount,
+    #[error("invalid ACME_PREVIEW_BUDGET {0:?}: expected a number of certificates per week")]
+    PreviewBudget(String),
 }
 
 impl CertificateSettings {
@@ -66,15 +74,23 @@ impl CertificateSettings {
             (Some(id), Some(key)) => Some(ExternalAccount::new(&id, &key).ok_or(invalid)?),
             (Some(_), None) | (None, Some(_)) => return Err(invalid),
         };
-        Ok(Some(Self {
+        let budget = get("ACME_PREVIEW_BUDGET")
+            .map(|text| text.parse().map_err(|_| CertificateSettingsError::PreviewBudget(text)));
+        let mut settings = Self {
             directory,
             contact: contact.map(str::to_owned).collect(),
             ca_cert: get("ACME_CA_CERT"),
             dns_hook: get("ACME_DNS_HOOK"),
+            dns_endpoints: DnsEndpoints::default(),
+            preview_budget: budget.transpose()?,
             external_account,
             proxy: Proxy::from_variables(&get),
             routers: Routers::Registered,
-        }))
+        };
+        if settings.is_public() {
+            settings.preview_budget.get_or_insert(PREVIEW_BUDGET);
+        }
+        Ok(Some(settings))
     }
 
     /// Whether the CA is public, as opposed to a private or test CA.
@@ -135,6 +151,18 @@ mod tests {
         for (id, key) in [(Some("id"), None), (None, Some("a2V5")), (Some("id"), Some("!"))] {
             assert_eq!(read(id, key).unwrap_err(), CertificateSettingsError::ExternalAccount);
         }
+    }
+
+    #[test]
+    fn previews_have_a_budget_with_a_public_authority() {
+        assert_eq!(read(None, "flynn.io").unwrap().preview_budget, Some(PREVIEW_BUDGET));
+        assert_eq!(read(Some("http://10.0.0.2/directory"), "a.test").unwrap().preview_budget, None);
+        let with = |budget: &str| {
+            let get = |name: &str| (name == "ACME_PREVIEW_BUDGET").then(|| budget.to_owned());
+            CertificateSettings::from_env(get, Some("flynn.io"))
+        };
+        assert_eq!(with("0").unwrap().unwrap().preview_budget, Some(0));
+        assert!(with("many").unwrap_err().to_string().contains("ACME_PREVIEW_BUDGET"));
     }
 
     #[test]

@@ -17,6 +17,8 @@ pub(crate) struct Unreported {
     /// The name of the app that is built.
     pub(crate) app: String,
     pub(crate) is_preview: bool,
+    /// Whether the app has no certificate because previews have used their budget.
+    pub(crate) is_over_budget: bool,
     pub(crate) state: BuildState,
     pub(crate) failure: FailureKind,
     pub(crate) reported: Option<BuildState>,
@@ -43,17 +45,21 @@ pub(crate) async fn list(db: &impl Db, link: &str) -> Result<Vec<Unreported>> {
            DELETE FROM forge_statuses WHERE link_id = $1::text::uuid AND created_at < now() - interval '1 day') \
          SELECT b.id::text AS id, a.name, a.id <> l.app_id AS is_preview, b.commit_id, b.source, \
            CASE WHEN a.deleted_at IS NOT NULL AND b.finished_at IS NULL THEN 'canceled' ELSE b.state END AS state, \
-           coalesce(b.failure ->> 'kind', '') AS failure, s.expected_commit, s.reported_state \
+           coalesce(b.failure ->> 'kind', '') AS failure, s.expected_commit, s.reported_state, \
+           EXISTS (SELECT 1 FROM routes JOIN managed_certificates AS managed USING (domain) \
+             WHERE parent_ref = 'controller/apps/' || a.id::text AND routes.deleted_at IS NULL \
+               AND managed.certificate_id IS NULL AND managed.cause = $2) AS is_over_budget \
          FROM forge_statuses s JOIN builds b ON b.id = s.build_id JOIN apps a ON a.id = b.app_id \
            JOIN forge_links l ON l.id = s.link_id \
          WHERE s.link_id = $1::text::uuid ORDER BY s.created_at";
-    all(db, query, &[&link], |row| {
+    all(db, query, params! { link, acme::Cause::OverBudget.as_str() }, |row| {
         let state: BuildState = rows::parsed(row, "state")?;
         let expected = rows::maybe(row, "expected_commit")?.filter(|_| state.is_finished());
         Ok(Unreported {
             id: rows::text(row, "id")?,
             app: rows::text(row, "name")?,
             is_preview: row.try_get("is_preview")?,
+            is_over_budget: row.try_get("is_over_budget")?,
             state,
             failure: rows::text(row, "failure")?.parse().unwrap_or_default(),
             reported: rows::maybe(row, "reported_state")?,

@@ -66,10 +66,8 @@ async fn step(worker: &Worker, claim: &Claim) -> Result<bool> {
     store::routes::lock(&change).await?;
     for name in variables::APPS {
         // By now no controller adds routes to the old domain, and the dashboard is about to need its new route.
-        if name == DASHBOARD_APP {
-            copy_routes(&mut change, &migration).await?;
-        }
-        if !update(&mut change, &migration, name).await? {
+        let is_waiting = name == DASHBOARD_APP && !copy_routes(&mut change, &migration).await?;
+        if is_waiting || !update(&mut change, &migration, name).await? {
             change.commit().await?;
             return Ok(false);
         }
@@ -110,14 +108,22 @@ async fn update(change: &mut Change<'_>, migration: &DomainMigration, name: &str
     Ok(false)
 }
 
-/// The ACME settings are those of the controller's new release, which this worker may not belong to.
-async fn copy_routes(change: &mut Change<'_>, migration: &DomainMigration) -> Result<()> {
+/// Returns false while the new domain's wildcard certificate is being requested, so that the copies have it from the
+/// start. The ACME settings are those of the controller's new release, which this worker may not belong to.
+async fn copy_routes(change: &mut Change<'_>, migration: &DomainMigration) -> Result<bool> {
     let DomainMigration { old_domain, domain, .. } = migration;
     let env = store::egress::system_env(change.tx(), "controller").await?;
     let get = |name: &str| env.get(name).filter(|value| !value.is_empty()).cloned();
     let orders = CertificateSettings::from_env(get, Some(domain));
     let orders = orders.map_err(|error| Error::invalid(error.to_string()))?;
-    routes::migration::add_missing(change, orders.as_ref(), old_domain, domain).await
+    if let Some(orders) = orders.as_ref().filter(|orders| orders.covers(domain)) {
+        store::wildcards::sync(change, Some(domain), orders.dns_hook.is_some()).await?;
+        if store::wildcards::is_pending(change.tx(), domain).await? {
+            return Ok(false);
+        }
+    }
+    routes::migration::add_missing(change, orders.as_ref(), old_domain, domain).await?;
+    Ok(true)
 }
 
 async fn fail(worker: &Worker, claim: &Claim, error: &str) -> Result<()> {

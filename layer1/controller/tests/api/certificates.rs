@@ -43,6 +43,8 @@ impl Setting {
                 contact: vec!["ops@flynn.test".to_owned()],
                 ca_cert: None,
                 dns_hook: None,
+                dns_endpoints: acme::DnsEndpoints::default(),
+                preview_budget: None,
                 external_account: None,
                 proxy: kit_http::Proxy::default(),
                 routers: Routers::At(routers),
@@ -213,6 +215,43 @@ async fn with_a_dns_hook_wildcards_get_certificates() {
 }
 
 #[tokio::test]
+async fn previews_have_a_weekly_budget_that_other_apps_do_not_use() {
+    let setting = Setting::start_with(|settings, _| settings.preview_budget = Some(1)).await;
+    let server = &setting.server;
+    let add_preview = async |name: &str| {
+        let app = json!({ "name": name, "meta": { "flynn-preview-of": "demo" } });
+        server.post("/apps", &app.to_string()).await.ok();
+        let route = json!({ "type": "http", "service": format!("{name}-web"), "domain": format!("{name}.test") });
+        let path = format!("/apps/{name}/routes");
+        format!("{path}/http/{}", server.post(&path, &route.to_string()).await.field("id"))
+    };
+    let first = add_preview("first").await;
+    let issued = setting.until(&first, "issued", is_issued).await;
+    let second = add_preview("second").await;
+    let has_failed = |route: &Value| route["managed_certificate"]["problem"].is_string();
+    let refused = setting.until(&second, "refused", has_failed).await;
+    let problem = refused["managed_certificate"]["problem"].as_str().unwrap();
+    assert!(
+        problem.contains("budget of 1") && problem.contains("flynn cluster wildcard"),
+        "{problem}"
+    );
+    let production = setting.route(json!({})).await;
+    setting.until(&production, "issued", is_issued).await;
+    assert_eq!(setting.authority.ordered(), ["first.test", DOMAIN]);
+
+    // A renewal is not counted, and a week later the budget is free again.
+    server.sql("UPDATE managed_certificates SET due_at = now() WHERE domain = 'first.test'; NOTIFY events").await;
+    let is_another = |route: &Value| route["certificate"]["id"] != issued["certificate"]["id"];
+    setting.until(&first, "renewed", is_another).await;
+    let later = "UPDATE managed_certificates SET budgeted_at = budgeted_at - interval '7 days'; \
+         UPDATE managed_certificates SET due_at = now() WHERE domain = 'second.test'; NOTIFY events";
+    server.sql(later).await;
+    setting.until(&second, "issued", is_issued).await;
+    assert_eq!(server.api().wildcard().await.unwrap().preview_certificates, 1);
+    setting.stop().await;
+}
+
+#[tokio::test]
 async fn certificates_are_ordered_only_where_they_are_wanted() {
     let setting = Setting::start().await;
     let off = json!({ "domain": "off.test", "settings": { "auto_certificate": false } });
@@ -276,7 +315,7 @@ impl router::BackendSource for NoBackends {
 
 /// Resolves every name to one address.
 #[derive(Debug)]
-struct Always(SocketAddr);
+pub(crate) struct Always(pub(crate) SocketAddr);
 
 impl kit_http::Resolve for Always {
     fn resolve<'a>(&'a self, _: &'a str, _: u16) -> kit_http::Resolved<'a> {

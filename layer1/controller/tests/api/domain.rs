@@ -349,3 +349,34 @@ async fn a_failed_migration_is_replaced_or_resumed() {
     assert_eq!(it.routes().await.len(), 6);
     it.stop().await;
 }
+
+#[tokio::test]
+async fn new_routes_wait_for_the_wildcard_of_the_new_domain() {
+    let mut it = Fixture::start().await;
+    it.server.team_app("red", "shop").await;
+    // The test stands in for the CA, with a certificate that an upload has stored.
+    let wildcard = pair(&issue(&["*.new.test"]).1);
+    let upload = json!({"domain": "upload.test", "service": "shop-other", "certificate": wildcard});
+    it.add_route("shop", upload).await;
+    it.server.sql("INSERT INTO dns_provider VALUES (true, 'cloudflare', '', 'token')").await;
+    it.migrate(OLD, NEW).await.ok();
+    it.next_event().await;
+    it.start_worker().await;
+    let requested = async {
+        while it.server.api().wildcard().await.unwrap().certificates.is_empty() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, requested).await.unwrap();
+    assert!(!it.routes().await.contains_key("shop.new.test/"));
+
+    let issued = "UPDATE managed_certificates SET shared_until = now() + interval '1 day', \
+         certificate_id = (SELECT id FROM certificates) WHERE domain = '*.new.test'";
+    it.server.sql(issued).await;
+    assert_eq!(it.next_event().await.error, "");
+    let routes = it.routes().await;
+    let certificate = |site: &str| routes[site].certificate.as_ref().map(|it| it.cert.clone());
+    assert_eq!(certificate("shop.new.test/"), certificate("upload.test/"));
+    assert_eq!(certificate("controller.new.test/"), None, "clients pin the cluster's");
+    it.stop().await;
+}

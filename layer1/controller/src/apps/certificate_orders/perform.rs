@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use acme::{Authority, ChallengeKind, Issued, OrderError, Proof, Session, renewal_delay};
+use acme::{
+    Authority, Cause, ChallengeKind, DnsProvider, Issued, OrderError, Proof, Session, renewal_delay,
+};
 use discoverd_api::Client as Discoverd;
 use http::header::HOST;
 use kit_http::{Client as HttpClient, Request};
@@ -12,12 +14,14 @@ use kit_tasks::Tasks;
 use kit_tls::Leaf;
 use tokio::sync::Mutex;
 
+use super::DnsRecords;
 use super::dns_hook::DnsHook;
 use crate::config::{CertificateSettings, Routers};
 use crate::error::{Error, Result};
 use crate::state::team_slots::TeamSlots;
 use crate::store::certificate_orders::{self as stored, Claim};
 use crate::store::change::Change;
+use crate::store::{routes, wildcards};
 
 /// Orders that one worker has in progress at a time.
 const MAX_CONCURRENT: usize = 12;
@@ -28,7 +32,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 const LEASE: Duration = Duration::from_secs(330);
 /// How often to poll for due domains without a notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
-/// How often to scan for routes that were created before ACME was enabled.
+/// How often to scan for routes that were created before ACME was enabled, and for leftover DNS records.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// How long routers have to receive a challenge. A router that is down does not block an order.
 const ROUTERS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -44,13 +48,17 @@ pub(crate) struct Orders {
     settings: Arc<CertificateSettings>,
     authority: Authority,
     dns_hook: Option<DnsHook>,
+    dns_records: DnsRecords,
+    /// The cluster's domain, if the CA issues certificates for it.
+    domain: Option<String>,
     /// Held while an account is opened, so that the cluster gets only one.
     account: Arc<Mutex<()>>,
 }
 
 impl Orders {
     pub(crate) fn new(
-        pool: &Pool,
+        dns_records: DnsRecords,
+        domain: Option<&str>,
         discoverd: Option<Discoverd>,
         settings: CertificateSettings,
     ) -> Result<Self, acme::AuthorityError> {
@@ -59,8 +67,10 @@ impl Orders {
             .with_external_account(settings.external_account.clone());
         let dns_hook = settings.dns_hook.as_deref().map(|url| DnsHook::new(url, proxy.clone()));
         let dns_hook = dns_hook.transpose()?;
-        let (pool, settings, account) = (pool.clone(), Arc::new(settings), Arc::default());
-        Ok(Self { pool, discoverd, settings, authority, dns_hook, account })
+        let domain = domain.map(routes::normal).filter(|domain| settings.covers(domain));
+        let (pool, settings) = (dns_records.pool.clone(), Arc::new(settings));
+        let account = Arc::default();
+        Ok(Self { pool, discoverd, settings, authority, dns_hook, dns_records, domain, account })
     }
 }
 
@@ -70,7 +80,7 @@ pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut notification
     let mut next_scan = Instant::now();
     while !tasks.is_stopping() {
         let vacancy = slots.vacancy().await;
-        if Instant::now() >= next_scan && orders.add_missing().await.is_ok() {
+        if Instant::now() >= next_scan && Box::pin(orders.scan()).await.is_ok() {
             next_scan = Instant::now() + SCAN_INTERVAL;
         }
         match orders.claim(&vacancy.busy_teams).await {
@@ -96,8 +106,15 @@ pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut notification
 }
 
 impl Orders {
-    async fn add_missing(&self) -> Result<()> {
-        stored::add_missing(&self.pool.client().await?, |domain| self.settings.covers(domain)).await
+    async fn scan(&self) -> Result<()> {
+        let mut client = self.pool.client().await?;
+        stored::add_missing(&client, |domain| self.settings.covers(domain)).await?;
+        let mut change = Change::begin(&mut client).await?;
+        wildcards::sync(&mut change, self.domain.as_deref(), self.dns_hook.is_some()).await?;
+        change.commit().await?;
+        drop(client);
+        self.dns_records.remove(&self.settings, None, LEASE).await;
+        Ok(())
     }
 
     async fn claim(&self, busy_teams: &[String]) -> Result<Option<Claim>> {
@@ -108,12 +125,15 @@ impl Orders {
     async fn work(&self, claim: &Claim, tasks: &Tasks) {
         let domain = claim.domain.as_str();
         let result = tokio::select! {
-            result = tokio::time::timeout(ORDER_TIMEOUT, self.order(claim)) => result,
+            result = tokio::time::timeout(ORDER_TIMEOUT, Box::pin(self.order(claim))) => result,
             () = tasks.stopping() => {
                 self.release(claim).await;
                 return;
             }
         };
+        if claim.is_shared {
+            Box::pin(self.dns_records.remove(&self.settings, Some(domain), LEASE)).await;
+        }
         let stored = match result.unwrap_or_else(|_| Ok(Err(OrderError::late()))) {
             Ok(Ok(issued)) => self.succeed(claim, &issued).await,
             Ok(Err(error)) => self.fail(claim, &error).await,
@@ -132,11 +152,23 @@ impl Orders {
     /// The outer error is the database's, the inner one the CA's.
     async fn order(&self, claim: &Claim) -> Result<Result<Issued, OrderError>> {
         let domain = claim.domain.as_str();
+        if claim.is_shared {
+            match self.dns_records.provider(&self.settings).await? {
+                Some(Ok(provider)) => return self.order_by_provider(domain, &provider).await,
+                Some(Err(error)) => return Ok(Err(error)),
+                None => {}
+            }
+        }
         // Behind a proxy, the hosts' resolvers may know no public names.
         let can_resolve = !self.settings.proxy.applies_to(&self.settings.directory);
         let needs_address = self.settings.is_public() && self.dns_hook.is_none();
         if needs_address && can_resolve && !has_address(domain).await {
             return Ok(Err(OrderError::no_address(domain)));
+        }
+        if let Some(budget) = self.settings.preview_budget
+            && !claim.charge(Change::begin(&mut self.pool.client().await?).await?, budget).await?
+        {
+            return Ok(Err(over_budget(budget)));
         }
         let session = match self.session().await? {
             Ok(session) => session,
@@ -162,6 +194,26 @@ impl Orders {
         if let Some(proof) = pending.proofs().first() {
             claim.publish(Change::begin(&mut self.pool.client().await?).await?, proof).await?;
             self.wait_for_routers(domain, proof).await;
+        }
+        Ok(session.finish(pending).await)
+    }
+
+    /// The caller removes the records, also if this future is dropped.
+    async fn order_by_provider(
+        &self,
+        domain: &str,
+        provider: &DnsProvider,
+    ) -> Result<Result<Issued, OrderError>> {
+        let session = match self.session().await? {
+            Ok(session) => session,
+            Err(error) => return Ok(Err(error)),
+        };
+        let pending = match session.begin(domain, ChallengeKind::Dns).await {
+            Ok(pending) => pending,
+            Err(error) => return Ok(Err(error)),
+        };
+        if let Err(error) = self.dns_records.set(provider, domain, pending.proofs()).await? {
+            return Ok(Err(error));
         }
         Ok(session.finish(pending).await)
     }
@@ -240,6 +292,14 @@ async fn serves_challenge(addr: &str, domain: &str, proof: &Proof) {
     while !ask().await.is_ok_and(|response| response == proof.key_authorization.as_bytes()) {
         tokio::time::sleep(ROUTER_RETRY).await;
     }
+}
+
+fn over_budget(budget: u32) -> OrderError {
+    let text = format!(
+        "previews have used their budget of {budget} new certificates in 7 days: a cluster admin can give all of them \
+         one certificate with `flynn cluster wildcard`"
+    );
+    OrderError::new(Cause::OverBudget, text)
 }
 
 async fn has_address(domain: &str) -> bool {

@@ -161,7 +161,7 @@ pub(crate) fn announce(
 }
 
 /// The domain in the controller's current release, which this process may not belong to.
-fn current(controller: &Controller, env: &Env) -> String {
+pub(super) fn current(controller: &Controller, env: &Env) -> String {
     let domain = env.get(variables::DOMAIN).or(controller.config().default_route_domain.as_ref());
     domain.map(|domain| store::routes::normal(domain)).unwrap_or_default()
 }

@@ -125,13 +125,17 @@ struct Reporter<'a> {
 
 impl Reporter<'_> {
     fn of_build(&self, build: Unreported) -> Option<(Subject, Status)> {
-        let Unreported { id, app, is_preview, state, failure, reported, commit, reference } = build;
+        let Unreported { id, app, is_preview, state, failure, reported, commit, reference, .. } =
+            build;
         if reported == Some(state) {
             return None;
         }
         let description = match (state, self.domain) {
             (BuildState::Queued, _) => "The build is queued".to_owned(),
             (BuildState::Running, _) => "Building and deploying".to_owned(),
+            (BuildState::Succeeded, _) if build.is_over_budget => {
+                "Deployed without a certificate: previews have used their weekly budget".to_owned()
+            }
             (BuildState::Succeeded, Some(domain)) if is_preview => {
                 format!("Deployed to {app}.{domain}")
             }

@@ -1,8 +1,9 @@
-//! Endpoints that show and migrate the cluster's domain.
+//! Endpoints for the cluster's domain: its migration and its wildcard certificate.
 
 use controller_api as api;
 
-use super::row::{Row, get, put};
+use super::row::{Row, delete, get, put};
+use crate::apps::certificate_orders::wildcard;
 use crate::apps::domain;
 use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 use crate::request::body_limit::BodyLimit;
@@ -18,5 +19,13 @@ pub(super) fn rows() -> Vec<Row> {
             )
             .takes::<api::DomainMigration>().limit(BodyLimit::MEDIUM)
             .returns::<api::DomainMigration>(),
+        get("/domain/wildcard", ClusterAdmin, wildcard::get, "Get the state of the wildcard certificate")
+            .returns::<api::WildcardStatus>(),
+        put("/domain/wildcard", ClusterAdmin, wildcard::put, "Set the DNS provider of the wildcard certificate")
+            .note("The credentials are checked by adding and removing a TXT record. The certificate is issued later.")
+            .takes::<api::DnsProviderSettings>()
+            .returns::<api::WildcardStatus>(),
+        delete("/domain/wildcard", ClusterAdmin, wildcard::delete, "Remove the DNS provider")
+            .note("Routes keep the wildcard certificate until they have their own."),
     ]
 }

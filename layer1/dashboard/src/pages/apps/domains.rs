@@ -218,6 +218,12 @@ fn certificate_state(route: &Route) -> CertificateState {
             Tone::Danger.badge("Wrong name"),
             ui::plain(format!("It is for {}.", leaf.names.join(", "))),
         ),
+        (None, Some(leaf)) if managed.is_some() && !leaf.names.contains(&route.domain) => (
+            Tone::Success.badge("Valid"),
+            format!(
+                "The cluster's wildcard certificate. Valid until {date}, and renewed automatically."
+            ),
+        ),
         (None, Some(_)) if managed.is_some() => (
             Tone::Success.badge("Valid"),
             format!("Valid until {date}, and renewed automatically."),
