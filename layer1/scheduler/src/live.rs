@@ -120,11 +120,11 @@ impl Cluster for Live {
     }
 
     async fn formations(&self) -> Result<Vec<ExpandedFormation>, Unavailable> {
-        self.controller.active_formations().await.map_err(unavailable)
+        self.controller.resolved_formations().await.map_err(unavailable)
     }
 
     async fn formation(&self, key: &FormationKey) -> Result<Lookup, Unavailable> {
-        match self.controller.expanded_formation(key.app.as_str(), &key.release).await {
+        match self.controller.resolved_formation(key.app.as_str(), &key.release).await {
             Ok(formation) => return Ok(Lookup::Found(Box::new(formation))),
             Err(error) if is_missing(&error) => {}
             Err(error) => return Err(unavailable(error)),

@@ -13,12 +13,19 @@ use crate::{Deployment, ResourceKind};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct EnvChange {
-    /// Literal values by name, for all process types.
+    /// Literal values by name, for all process types. A write-only variable stays write-only.
     #[serde(skip_serializing_if = "absent")]
     pub set: BTreeMap<String, String>,
     /// Templates by name. In every release, `${NAME}` in a template is replaced by that variable's value.
     #[serde(skip_serializing_if = "absent")]
     pub references: BTreeMap<String, String>,
+    /// Values by name that the API never returns. The release gets a placeholder for each.
+    #[serde(skip_serializing_if = "absent")]
+    pub write_only: BTreeMap<String, String>,
+    /// For each name, the team's shared variable whose current value it gets. The first use of a shared variable
+    /// requires the role deployer on the team.
+    #[serde(skip_serializing_if = "absent")]
+    pub shared: BTreeMap<String, String>,
     /// The names of the variables to remove.
     #[serde(skip_serializing_if = "absent")]
     pub unset: Vec<String>,
@@ -41,6 +48,9 @@ pub struct ProcessEnvChange {
     /// Templates by name. They can refer to the variables of the process type and to those of the app.
     #[serde(skip_serializing_if = "absent")]
     pub references: BTreeMap<String, String>,
+    /// Values by name that the API never returns.
+    #[serde(skip_serializing_if = "absent")]
+    pub write_only: BTreeMap<String, String>,
     /// The names of the variables to remove.
     #[serde(skip_serializing_if = "absent")]
     pub unset: Vec<String>,
@@ -51,8 +61,8 @@ impl EnvChange {
     #[must_use]
     pub fn with(mut self, process_type: &str, change: ProcessEnvChange) -> Self {
         if process_type.is_empty() {
-            let ProcessEnvChange { set, references, unset } = change;
-            return Self { set, references, unset, ..self };
+            let ProcessEnvChange { set, references, write_only, unset } = change;
+            return Self { set, references, write_only, unset, ..self };
         }
         self.processes.insert(process_type.to_owned(), change);
         self

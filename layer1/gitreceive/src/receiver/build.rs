@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::time::Duration;
 
-use controller_api::{Client, NewJob, Partition, Release, Resources};
+use controller_api::{Client, NewJob, Partition, Release, Resources, write_only};
 use futures_util::StreamExt as _;
 use host_api::ResourceKind;
 use host_api::frame::ClientFrame;
@@ -61,6 +61,10 @@ pub(crate) enum BuildError {
     NoRelease,
     #[error("cannot start the build job")]
     Start(#[source] ClientError),
+    #[error("cannot get the values of write-only variables")]
+    Values(#[source] ClientError),
+    #[error(transparent)]
+    Placeholder(#[from] write_only::FillError),
     #[error("cannot send the source: {0}")]
     Source(std::io::Error),
     #[error(transparent)]
@@ -97,6 +101,13 @@ pub(super) async fn run(
     request.env.extend(cluster_ca(&context.platform).await);
     request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();
+    let mut env = context.image_files.build_env.clone();
+    env.extend(super::fetching::without_key(context.env()));
+    let ids = write_only::ids(env.values());
+    if !ids.is_empty() {
+        let values = context.platform.write_only_values(app, &ids).await;
+        write_only::fill(&mut env, &values.map_err(BuildError::Values)?)?;
+    }
     let connection = tokio::select! {
         () = &mut shutdown => Err(BuildError::Cancelled),
         started = context.platform.run_job_attached(app, &request) => {
@@ -106,8 +117,6 @@ pub(super) async fn run(
     let outcome = match connection {
         Ok(connection) => {
             let (reader, mut writer) = tokio::io::split(connection);
-            let mut env = context.image_files.build_env.clone();
-            env.extend(super::fetching::without_key(context.env()));
             let talk = talk(reader, &mut writer, env, source, terminal);
             let outcome = tokio::select! {
                 () = &mut shutdown => Err(BuildError::Cancelled),
@@ -142,6 +151,8 @@ fn may_still_run(error: &BuildError) -> bool {
         BuildError::Job(JobError::Exit { .. })
         | BuildError::Image(_)
         | BuildError::NoKey
+        | BuildError::Values(_)
+        | BuildError::Placeholder(_)
         | BuildError::NoRelease => false,
         BuildError::Start(_)
         | BuildError::Job(

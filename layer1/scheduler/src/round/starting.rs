@@ -378,9 +378,47 @@ pub(super) fn build(view: &View, id: &JobId, job: &Job) -> Option<host_api::Job>
     });
     let mut built =
         built.map_err(|error| tracing::warn!(job = %id, %error, "release cannot be run")).ok()?;
+    if built.config.env.values().any(|value| controller_api::write_only::has_placeholder(value)) {
+        tracing::warn!(job = %id, "release cannot be run: the controller sent no value for a write-only variable");
+        return None;
+    }
     if !job.name.is_empty() {
         built.metadata.insert(META_NAME.to_owned(), job.name.clone());
         built.config.env.insert("FLYNN_JOB_NAME".to_owned(), job.name.clone());
     }
     Some(built)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_job_starts_with_the_placeholder_of_a_write_only_value() {
+        let id = "0c000000-0000-4000-8000-000000000001";
+        let kind = "application/vnd.flynn.image.squashfs.v1";
+        let layer = json!({"id": "aa", "type": kind, "length": 1, "hashes": {"sha512_256": "aa"}});
+        let image = json!({
+            "type": "flynn",
+            "manifest": {
+                "_type": "application/vnd.flynn.image.manifest.v1+json",
+                "rootfs": [{"platform": {"architecture": "amd64", "os": "linux"}, "layers": [layer]}],
+            },
+            "layer_url_template": "http://h/{id}",
+        });
+        let job = json!({"app": id, "release": id, "type": "web"});
+        let job: Job = serde_json::from_value(job).unwrap();
+        let starts = |value: &str| {
+            let release = json!({"id": id, "processes": {"web": {"env": {"KEY": value}}}});
+            let formation = json!({"app": {"id": id}, "release": release, "artifacts": [image]});
+            let mut view = View::default();
+            view.formations
+                .insert(records::key_of(&job).unwrap(), serde_json::from_value(formation).unwrap());
+            build(&view, &format!("host0-{id}").parse().unwrap(), &job).is_some()
+        };
+        assert!(starts("value"));
+        assert!(!starts(&controller_api::write_only::placeholder(id)));
+    }
 }

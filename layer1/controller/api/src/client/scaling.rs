@@ -52,6 +52,21 @@ impl Client {
         self.list("/formations?active=true").await
     }
 
+    /// Like [`Self::active_formations`]. With the component key, the releases have their write-only values.
+    pub async fn resolved_formations(&self) -> Result<Vec<ExpandedFormation>, ClientError> {
+        self.list("/formations?active=true&resolve=true").await
+    }
+
+    /// Like [`Self::expanded_formation`]. With the component key, the release has its write-only values.
+    pub async fn resolved_formation(
+        &self,
+        app: &str,
+        release: &ReleaseId,
+    ) -> Result<ExpandedFormation, ClientError> {
+        let path = format!("{}?expand=true&resolve=true", formation_path(app, release));
+        self.http.get_json(&path).await
+    }
+
     /// Creates a scale request or, with a state other than pending, reports its result.
     pub async fn put_scale(
         &self,

@@ -13,6 +13,7 @@ use kit_http::{Json, Query};
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::apps::variables::write_only::Delivery;
 use crate::apps::{redact, releases};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -58,6 +59,7 @@ pub(crate) async fn put(
 #[derive(Deserialize)]
 pub(crate) struct Expand {
     expand: Option<String>,
+    resolve: Option<String>,
 }
 
 /// `GET /apps/A/formations/:rel`
@@ -67,14 +69,18 @@ pub(crate) async fn get(
     Path((app, release)): Path<(String, String)>,
     Query(query): Query<Expand>,
 ) -> Result<Response> {
-    let mut client = controller.client().await?;
-    let client = kit_pg::snapshot(&mut client).await?;
+    let mut connection = controller.client().await?;
+    let client = kit_pg::snapshot(&mut connection).await?;
     let app = store::apps::find_id(&client, &app).await?;
     let release = store::releases::resolve(&client, &app, &release).await?;
     let formation =
         store::formations::find(&client, &app, &release).await?.ok_or(Error::NotFound)?;
     if query.expand.as_deref() == Some("true") {
         let found = store::formations::expanded(&client, app.as_str(), &release).await?;
+        drop(client);
+        drop(connection);
+        let delivery = Delivery::new(&caller, query.resolve.as_deref());
+        let found = delivery.apply(controller, Vec::from_iter(found)).await?.pop();
         return Ok(Json(seen_by(&caller, found.ok_or(Error::NotFound)?)).into_response());
     }
     Ok(Json(formation).into_response())
@@ -110,6 +116,7 @@ pub(crate) async fn list_of_app(
 pub(crate) struct ListQuery {
     active: Option<String>,
     since: Option<String>,
+    resolve: Option<String>,
 }
 
 /// `GET /formations`: those with a count above zero, or a stream of changes.
@@ -133,10 +140,13 @@ pub(crate) async fn list(
     let active = store::formations::active(&snapshot, apps.as_deref()).await?;
     drop(snapshot);
     drop(client);
+    let delivery = Delivery::new(&caller, query.resolve.as_deref());
     let show = move |page: Vec<ExpandedFormation>| {
         Vec::from_iter(page.into_iter().map(|formation| seen_by(&caller, formation)))
     };
-    pages::respond(pages::read(&controller, active, store::formations::page).map_ok(show)).await
+    let pages = pages::read(&controller, active, store::formations::page);
+    let pages = pages.and_then(move |page| delivery.apply(controller.clone(), page));
+    pages::respond(pages.map_ok(show)).await
 }
 
 /// A cluster admin can scale another app's release in an app, whose deployers do not get its secrets.

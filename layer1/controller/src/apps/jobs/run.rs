@@ -5,6 +5,7 @@ use axum::extract::{FromRequest as _, Path, Request};
 use axum::response::{IntoResponse, Response};
 use controller_api::{
     App, Artifact, Job, JobBuilder, JobUuid, META_APP, META_RELEASE, NewJob, Partition, Release,
+    write_only,
 };
 use host_api::{HostClient, VolumeBinding, VolumeInfo};
 use http::header::UPGRADE;
@@ -16,7 +17,7 @@ use serde_json::Value;
 
 use crate::apps::jobs::attached::{Attached, LocalClient};
 use crate::apps::jobs::host_call::{NotStarted, add, from_host};
-use crate::apps::{fields, quotas, releases, sizes, volumes};
+use crate::apps::{fields, quotas, releases, sizes, variables, volumes};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -141,6 +142,8 @@ pub(crate) struct JobSpec {
     pub(crate) release: Release,
     pub(crate) artifacts: Vec<Artifact>,
     pub(crate) request: NewJob,
+    /// The app's write-only values, for the placeholders in the job's variables.
+    pub(crate) values: write_only::Values,
 }
 
 impl JobSpec {
@@ -181,7 +184,8 @@ impl JobSpec {
         if artifacts.is_empty() {
             return Err(Error::field("release.ArtifactIDs", "cannot be empty"));
         }
-        Ok(Self { app, release, artifacts, request })
+        let values = variables::write_only::for_job(&client, &app, &release, &request).await?;
+        Ok(Self { app, release, artifacts, request, values })
     }
 
     /// What the app's deployers may run of a release: all of their own, and the image of a database's.
@@ -226,7 +230,10 @@ impl JobSpec {
     pub(crate) fn build(&self, id: JobId, attached: bool) -> Result<host_api::Job> {
         let built = JobBuilder::new(&self.app, &self.release, &self.artifacts)
             .and_then(|builder| builder.one_off_job(id, &self.request, attached));
-        built.map_err(|error| Error::invalid(error.to_string()))
+        let mut job = built.map_err(|error| Error::invalid(error.to_string()))?;
+        write_only::fill(&mut job.config.env, &self.values)
+            .map_err(|error| Error::invalid(error.to_string()))?;
+        Ok(job)
     }
 }
 

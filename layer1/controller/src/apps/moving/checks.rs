@@ -1,4 +1,4 @@
-//! Refuses to move an app to another team while it shares a domain, a service or a resource with its current team.
+//! Refuses to move an app to another team while it shares a domain, a service, a resource or a variable with its current team.
 
 use controller_api::{App, Role, RouteKind};
 use kit_http::ApiError;
@@ -31,6 +31,16 @@ pub(super) async fn check(
             "cannot move {name} while it is in group {group}: run `flynn -a {name} group leave` first"
         );
         return Err(ApiError::conflict(text).into());
+    }
+    let uses = store::variables::uses_of_app(db, &id).await?;
+    if !uses.is_empty() {
+        let names = Vec::from_iter(uses.iter().map(|it| it.name.as_str())).join(" ");
+        return Err(ApiError::conflict(format!(
+            "cannot move {0} while it refers to shared variables of team {team:?}: give them values of \
+             their own, or run `flynn -a {0} env unset {names}`",
+            app.name
+        ))
+        .into());
     }
     let cluster = ClusterDomain::load(controller.config(), db).await?;
     let remove_route = "remove one of the routes";

@@ -11,6 +11,7 @@ use kit_http::Json;
 
 use super::edit::{Edit, Edited};
 use super::{Author, variable_names};
+use crate::apps::variables::{self, uses};
 use crate::apps::{deployments, volumes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -30,10 +31,11 @@ pub(crate) async fn env(
     author: Author,
     JsonBody(request): JsonBody<EnvChange>,
 ) -> Result<Json<ReleaseChange>> {
-    let EnvChange { set, references, unset, processes, base } = request;
-    let mut scopes = vec![(None, ProcessEnvChange { set, references, unset })];
+    let EnvChange { set, references, write_only, mut shared, unset, processes, base } = request;
+    let mut scopes = vec![(None, ProcessEnvChange { set, references, write_only, unset })];
     scopes.extend(processes.into_iter().map(|(name, change)| (Some(name), change)));
-    if scopes.iter().all(|(_, change)| *change == ProcessEnvChange::default()) {
+    if shared.is_empty() && scopes.iter().all(|(_, change)| *change == ProcessEnvChange::default())
+    {
         return Err(Error::invalid("the request names no variable: use set, references or unset"));
     }
     let mut client = controller.client().await?;
@@ -42,8 +44,15 @@ pub(crate) async fn env(
     let mut edit = Edit::begin(&change, &id).await?;
     deployments::refuse_outdated_base(&edit.app, base.as_deref())?;
     let mut warnings = Vec::new();
-    for (process_type, variables) in scopes {
-        warnings.extend(change_variables(&mut edit.release, process_type.as_deref(), variables)?);
+    for (process_type, mut scope) in scopes {
+        let (app, name) = (&edit.app, process_type.as_deref().unwrap_or_default());
+        let concealed = variables::write_only::conceal(&change, app, &edit.base, name, &mut scope);
+        warnings.extend(concealed.await?);
+        if process_type.is_none() {
+            let wanted = std::mem::take(&mut shared);
+            warnings.extend(uses::apply(&change, &caller, app, wanted, &mut scope).await?);
+        }
+        warnings.extend(change_variables(&mut edit.release, process_type.as_deref(), scope)?);
     }
     variable_names::check(change.tx(), &id, &edit.release, &edit.base).await?;
     super::resolve_references(&mut edit.release)?;
@@ -53,11 +62,12 @@ pub(crate) async fn env(
     deploy(change, edit, &caller, &author, warnings).await
 }
 
-/// Changes the variables of a process type, or those of the app. Returns warnings.
+/// Changes the variables of a process type, or those of the app. Write-only values are already in `set`, as
+/// placeholders. Returns warnings.
 fn change_variables(
     release: &mut Release,
     process_type: Option<&str>,
-    ProcessEnvChange { set, references: templates, unset }: ProcessEnvChange,
+    ProcessEnvChange { set, references: templates, unset, .. }: ProcessEnvChange,
 ) -> Result<Vec<String>> {
     if let Some(name) =
         process_type.filter(|it| it.is_empty() || !release.processes.contains_key(*it))

@@ -21,7 +21,7 @@ mod variable_names;
 use axum::extract::Path;
 use axum::response::Response;
 use controller_api::{
-    App, EventType, ProcessType, Release, Role, VolumeReq, references, with_defaults,
+    App, EventType, ProcessType, Release, Role, VolumeReq, references, with_defaults, write_only,
 };
 use futures_util::TryStreamExt as _;
 use kit_http::{Json, Query};
@@ -31,7 +31,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 pub(crate) use self::author::Author;
-use crate::apps::{cron, protection, redact, volumes};
+use crate::apps::{cron, protection, redact, variables, volumes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -78,6 +78,7 @@ pub(crate) async fn create(
         variable_names::check(change.tx(), &app, &release, &current).await?;
     }
     references::forget_overwritten(&mut release, &current);
+    variables::uses::forget_overwritten(&change, &app, &release, &current).await?;
     let release = create_in(&mut change, &caller, &app, release, &author).await?;
     change.commit().await?;
     Ok(Json(release))
@@ -153,6 +154,7 @@ async fn record(
     audit::note("description", &release.description);
     description::note_names("variables", &current.env, &release.env);
     let id = release.id.clone().ok_or(Error::NotFound)?;
+    store::variables::keep_values(change, app, &id, &write_only::release_ids(&release)).await?;
     let announced = store::releases::for_event(&release);
     change.announce(Some(app), EventType::Release, &id, Op::Create, &announced)?;
     Ok(release)

@@ -29,6 +29,7 @@ pub(crate) async fn check(
     super::files::check_volumes(release)?;
     super::run_settings::check(release, current)?;
     super::run_settings::refuse_during_update(change, release, current).await?;
+    Box::pin(crate::apps::variables::write_only::check(change.tx(), app, release)).await?;
     crate::apps::groups::aliases::check(release, current)?;
     if !caller.is_cluster_admin() {
         let id = store::apps::id(app)?;

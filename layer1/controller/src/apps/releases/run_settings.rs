@@ -79,22 +79,29 @@ pub(super) fn check(release: &Release, current: &Release) -> Result<()> {
     Ok(())
 }
 
-/// An older scheduler would start jobs without their files and settings, so an app gets its first ones only while
-/// the controller's app, which includes the scheduler, is not being replaced.
+/// An older scheduler would start jobs without their files, settings and write-only values, so an app gets its first
+/// ones only while the controller's app, which includes the scheduler, is not being replaced.
 pub(super) async fn refuse_during_update(
     change: &Change<'_>,
     release: &Release,
     current: &Release,
 ) -> Result<()> {
     let has_any = |release| entries(release).chain(files::entries(release)).next().is_some();
-    if !has_any(release) || has_any(current) {
+    let has_values = |release| !controller_api::write_only::release_ids(release).is_empty();
+    let what = if has_any(release) && !has_any(current) {
+        "files or process settings"
+    } else if has_values(release) && !has_values(current) {
+        "write-only variables"
+    } else {
         return Ok(());
-    }
+    };
     let controller = optional(store::apps::find(change.tx(), "controller").await)?;
     if let Some(app) = controller.filter(App::is_system)
         && (app.is_updating() || store::deployments::is_running(change, &app).await?)
     {
-        let text = "cannot add files or process settings while the controller is being updated: try again afterwards";
+        let text = format!(
+            "cannot add {what} while the controller is being updated: try again afterwards"
+        );
         return Err(ApiError::service_unavailable(text).into());
     }
     Ok(())

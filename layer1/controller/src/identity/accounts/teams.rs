@@ -108,6 +108,12 @@ pub(crate) async fn delete(
         let text = format!("team {name:?} still has groups: delete them with `flynn group delete`");
         return Err(ApiError::conflict(text).into());
     }
+    if !store::variables::of_team(change.tx(), &name).await?.is_empty() {
+        let text = format!(
+            "team {name:?} still has shared variables: remove them with `flynn env shared unset`"
+        );
+        return Err(ApiError::conflict(text).into());
+    }
     store::teams::delete(&change, &name).await?;
     change.commit().await?;
     Ok(done())

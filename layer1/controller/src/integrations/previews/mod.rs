@@ -184,6 +184,11 @@ pub(crate) async fn update_env(
         {
             return Err(Error::invalid(format!("cannot set {name}: each preview has its own")));
         }
+        if value.as_deref().is_some_and(controller_api::write_only::has_placeholder) {
+            let text =
+                format!("cannot set {name}: previews do not get the app's write-only values");
+            return Err(Error::invalid(text));
+        }
         match value {
             Some(value) => env.insert(name, value),
             None => env.remove(&name),

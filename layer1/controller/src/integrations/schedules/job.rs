@@ -47,7 +47,8 @@ pub(super) async fn spec(db: &impl GenericClient, claimed: &Claimed) -> Result<J
     request.env.insert("FLYNN_RUN_ID".to_owned(), run.id.clone());
     request.env.insert("FLYNN_RUN_ATTEMPT".to_owned(), run.attempt.to_string());
     request.env.extend(run.due_at.map(|at| ("FLYNN_RUN_DUE_AT".to_owned(), at.to_string())));
-    Ok(JobSpec { app, release, artifacts, request })
+    let values = crate::apps::variables::write_only::for_job(db, &app, &release, &request).await?;
+    Ok(JobSpec { app, release, artifacts, request, values })
 }
 
 /// A process type's name stands for its command, variables, limits, shared volumes and what it overrides of the image.

@@ -25,6 +25,7 @@ pub(super) fn rows() -> Vec<Row> {
             )
             .filtered()
             .query::<bool>("active", "Must be true for a list.")
+            .query::<bool>("resolve", "Insert write-only values. It applies only to the scheduler's key.")
             .query::<api::Timestamp>("since", "Begin the stream with the changes since this time.")
             .returns::<Vec<api::ExpandedFormation>>()
             .streams::<api::ExpandedFormation>(),
@@ -37,6 +38,7 @@ pub(super) fn rows() -> Vec<Row> {
         .returns::<Vec<api::Formation>>(),
         get(FORMATION, App(Viewer), formations::get, "Get a formation")
             .query::<bool>("expand", "Include the app, the release and the artifacts.")
+            .query::<bool>("resolve", "Insert write-only values. It applies only to the scheduler's key.")
             .returns::<api::Formation>().returns::<api::ExpandedFormation>(),
         put(FORMATION, App(Deployer), formations::put, "Set a formation")
             .takes::<api::Formation>().limit(BodyLimit::LARGE)

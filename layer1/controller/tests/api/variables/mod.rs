@@ -2,6 +2,8 @@
 
 mod references;
 mod rollbacks;
+mod shared;
+mod write_only;
 
 use controller_api::{DeployRefusal as _, EnvChange, Release};
 use fixture::{JobBehaviour, On, TestCluster};
