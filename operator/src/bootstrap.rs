@@ -37,6 +37,9 @@ pub struct BootstrapArgs {
     /// Private network for jobs, of which each host gets a /24. [default: 10.57.0.0/16, or the backup's]
     #[arg(long, value_name = "CIDR")]
     network: Option<String>,
+    /// Do not encrypt the traffic between hosts, even if all of them have WireGuard.
+    #[arg(long)]
+    no_encryption: bool,
     /// Start only service discovery and the overlay network. Run it again to start them on added hosts.
     #[arg(long, conflicts_with_all = ["from_backup", "steps", "manifest"])]
     layer0: bool,
@@ -90,6 +93,9 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
         options.local_host_url.clone_from(url);
     }
     let warnings = set_network(&mut options, args.network).await?;
+    let print: fn(&str) = if args.json { stderr } else { stdout };
+    let notice = Box::pin(crate::encrypt_new_cluster(&options, !args.no_encryption, print)).await?;
+    let warnings = warnings + &notice;
     let hold = options.hold;
     let outcome = bootstrap(options, args.json, target).await?;
     if !args.json {
@@ -109,6 +115,11 @@ pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<
         stdout(&format!("bootstrapping complete; use the cluster with:\n{command}\n"));
     }
     if is_restore { report_restore(&args.data_dir) } else { Ok(()) }
+}
+
+#[expect(clippy::print_stderr, reason = "standard output has only JSON")]
+fn stderr(text: &str) {
+    eprint!("{}", kit_terminal::printable(text));
 }
 
 /// Chooses the job network and returns warnings. Hosts that do not respond yet are left to `doctor`.

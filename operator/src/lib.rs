@@ -11,6 +11,7 @@ mod dashboard;
 mod discover;
 mod doctor;
 mod drain;
+mod encryption;
 mod fix;
 mod floating_ip;
 mod forget;
@@ -19,6 +20,7 @@ mod hosts;
 mod job_network;
 mod jobs;
 mod join_token;
+mod master_keys;
 mod members;
 mod output;
 mod restore;
@@ -41,6 +43,7 @@ pub use self::access::{DirectAccess, KEY_IS_RETIRED};
 pub use self::bootstrap::{bootstrap, no_discovery_server, set_network as set_job_network};
 pub use self::dashboard::dashboard_notice;
 pub use self::doctor::{UPDATE_NOTICE, cluster_hosts, diagnose_cluster};
+pub use self::encryption::encrypt_new_cluster;
 pub use self::growth::{Growth, Joined};
 pub use self::job_network::{JobNetwork, check_job_network, choose_job_network};
 pub use self::output::{format_error, hinted, stdout};
@@ -101,8 +104,12 @@ pub enum Command {
     Demote(members::DemoteArgs),
     /// Change the etcd endpoints or credentials of a cluster that was bootstrapped with --store.
     SetStore(store::SetStoreArgs),
+    /// Show, enable or disable the encryption of traffic between hosts with WireGuard.
+    Encryption(encryption::EncryptionArgs),
     /// Show or change the credential that hosts require from other machines.
     Credential(credential::CredentialArgs),
+    /// List, export or import the master keys, which encrypt the secrets in the controller's database.
+    MasterKeys(master_keys::MasterKeysArgs),
     /// Print a new cluster key, even if the key is disabled, or a single-use link for a cluster admin.
     RestoreAccess(access::RestoreAccessArgs),
     /// List, create or delete volumes.
@@ -131,7 +138,7 @@ pub async fn run(
         Command::Discover(args) => discover::run(&args).await?,
         Command::Tags(args) => cluster::tags(args, &hosts).await?,
         Command::JoinToken(args) => join_token::run(args, target).await?,
-        Command::Admit(args) => members::admit(args, &hosts).await?,
+        Command::Admit(args) => members::admit(args, &hosts, target).await?,
         Command::Forget(args) => {
             forget::run(args, &hosts).await?;
             stdout(&floating_ip::hosts_warning(target, None).await);
@@ -141,7 +148,9 @@ pub async fn run(
         Command::Promote(args) => members::promote(args).await?,
         Command::Demote(args) => members::demote(args).await?,
         Command::SetStore(args) => store::set(args, target).await?,
+        Command::Encryption(args) => Box::pin(encryption::run(args, target)).await?,
         Command::Credential(args) => credential::run(args, &hosts, target).await?,
+        Command::MasterKeys(args) => master_keys::run(args, &hosts).await?,
         Command::RestoreAccess(args) => access::restore(args, target).await?,
         Command::Volume(args) => volumes::run(args, &hosts).await?,
     }

@@ -10,7 +10,7 @@ use host_api::MemberChange;
 
 use crate::doctor::DISCOVERD_PORT;
 use crate::hosts::Hosts;
-use crate::stdout;
+use crate::{Target, stdout};
 
 /// How long a server may take to respond to a ping.
 const PING: Duration = Duration::from_secs(5);
@@ -38,7 +38,8 @@ pub struct DemoteArgs {
     addr: String,
 }
 
-pub(crate) async fn admit(args: MemberArgs, hosts: &Hosts) -> anyhow::Result<()> {
+pub(crate) async fn admit(args: MemberArgs, hosts: &Hosts, target: &Target) -> anyhow::Result<()> {
+    crate::encryption::check_admission(target, &args.ips).await?;
     broadcast(hosts, &MemberChange { add: args.ips, remove: Vec::new() }).await
 }
 

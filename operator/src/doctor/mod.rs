@@ -180,11 +180,19 @@ impl Diagnosis {
             }
         };
         let hosts = if report.is_layer0() { format!("{hosts} with layer 0 only") } else { hosts };
+        let modes: Vec<_> = report.encryption().map(|(_, status)| status.mode).collect();
+        let encryption = if report.hosts.len() > 1 && !modes.is_empty() {
+            format!("; {}", crate::encryption::summary(&modes))
+        } else {
+            String::new()
+        };
         if self.is_healthy() {
-            return format!("healthy: {hosts}, {discoverd}");
+            return format!("healthy: {hosts}, {discoverd}{encryption}");
         }
         let (critical, warnings) = (count(Severity::Critical), count(Severity::Warning));
-        format!("not healthy: {critical} critical, {warnings} warnings; {hosts}, {discoverd}")
+        format!(
+            "not healthy: {critical} critical, {warnings} warnings; {hosts}, {discoverd}{encryption}"
+        )
     }
 
     fn json(&self) -> serde_json::Value {

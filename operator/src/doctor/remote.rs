@@ -55,6 +55,7 @@ fn describe(host: &HostReport) -> ClusterHost {
         jobs: active.map(|jobs| jobs.count() as u64),
         memory: resources.map(|resources| resources.memory),
         cpu: resources.map(|resources| resources.cpu),
+        encryption: response.and_then(|it| Some(it.encryption.as_ref()?.mode.to_string())),
         tags: response.map(|response| response.tags.clone()).unwrap_or_default(),
     }
 }

@@ -53,6 +53,10 @@ pub(crate) struct HostResponse {
     pub(crate) conflicts: Vec<host_api::NetworkConflict>,
     /// None for older daemons.
     pub(crate) floating_ip: Option<host_api::FloatingIpStatus>,
+    /// None for older daemons.
+    pub(crate) encryption: Option<host_api::EncryptionStatus>,
+    /// What passes through WireGuard to each peer.
+    pub(crate) probes: Vec<host_api::PeerProbe>,
     /// The certificate that its router serves by default.
     pub(crate) cluster_certificate: Option<Validity>,
 }
@@ -310,6 +314,13 @@ impl ClusterReport {
     /// The reachable hosts and their responses.
     pub(crate) fn responding(&self) -> impl Iterator<Item = (&HostReport, &HostResponse)> {
         self.hosts.iter().filter_map(|host| Some((host, host.response.as_ref().ok()?)))
+    }
+
+    /// The hosts that report their WireGuard status.
+    pub(crate) fn encryption(
+        &self,
+    ) -> impl Iterator<Item = (&HostReport, &host_api::EncryptionStatus)> {
+        self.responding().filter_map(|(host, it)| Some((host, it.encryption.as_ref()?)))
     }
 
     pub(crate) fn host_at(&self, ip: Ipv4Addr) -> Option<&HostReport> {

@@ -28,6 +28,9 @@ pub struct ClusterHost {
     /// In thousandths of a CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Capacity>,
+    /// Its use of WireGuard: `required`, `off`, or during a switch `prepared` or `sending`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<String>,
     #[serde(default)]
     pub tags: BTreeMap<String, String>,
 }

@@ -7,9 +7,12 @@ use std::time::Duration;
 use ::bootstrap::META_LAYER0;
 use chrono::{DateTime, Utc};
 use controller_api::{META_APP_NAME, META_FORMATION, META_TYPE};
-use host_api::{ActiveJob, DEFAULT_TEAM, HostClient, JobStatus, META_PREDECESSOR, Space};
+use host_api::{
+    ActiveJob, DEFAULT_TEAM, EncryptionStatus, HostClient, JobStatus, META_PREDECESSOR, PeerProbe,
+    Space,
+};
 use kit_diagnostics::with_causes;
-use kit_http::ClientError;
+use kit_http::{Client, ClientError};
 
 use super::{certificates, ip_in, short_timeout_client};
 use crate::doctor::report::{HostResponse, JobReport, JobState, Machine, NoResponse};
@@ -17,6 +20,8 @@ use crate::run::detached::META_IMAGE;
 
 /// The app whose jobs carry the public ports and the cluster certificate.
 const ROUTER: &str = "router";
+/// A host waits 3 s for a peer that does not reply.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A host's response, or why there is none.
 pub(super) type HostResult = Result<RespondingHost, NoResponse>;
@@ -49,14 +54,16 @@ pub(super) async fn hosts_of_daemon(url: &str) -> Vec<Ipv4Addr> {
 
 /// Queries a host for its status, health and jobs.
 pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
-    let client = short_timeout_client(&format!("http://{ip}:{port}")).map(HostClient::from_client);
+    let url = format!("http://{ip}:{port}");
+    let client = short_timeout_client(&url).map(HostClient::from_client);
     let client = client.map_err(|error| NoResponse::Unreachable(error.to_string()))?;
-    let (status, machine, jobs, credential, floating_ip) = tokio::join!(
+    let (status, machine, jobs, credential, floating_ip, (encryption, probes)) = tokio::join!(
         client.status(),
         machine(&client),
         client.jobs(),
         client.credential(),
-        client.floating_ip()
+        client.floating_ip(),
+        Box::pin(encryption(&client, &url))
     );
     let status = status.map_err(|error| no_response(&error))?;
     let (machine, now) = machine.unzip();
@@ -85,9 +92,23 @@ pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
         machine,
         conflicts,
         floating_ip: floating_ip.ok(),
+        encryption,
+        probes,
         cluster_certificate,
     };
     Ok(RespondingHost { id: status.id.to_string(), response, controller_key })
+}
+
+/// The host's WireGuard status, and the probes of its peers.
+async fn encryption(client: &HostClient, url: &str) -> (Option<EncryptionStatus>, Vec<PeerProbe>) {
+    let status = client.encryption().await.ok();
+    if status.as_ref().is_none_or(|status| status.peers.is_empty()) {
+        return (status, Vec::new());
+    }
+    let Ok(http) = Client::builder(url).request_timeout(PROBE_TIMEOUT).build() else {
+        return (status, Vec::new());
+    };
+    (status, HostClient::from_client(http).probe_peers().await.unwrap_or_default())
 }
 
 fn no_response(error: &ClientError) -> NoResponse {

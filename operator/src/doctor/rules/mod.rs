@@ -7,6 +7,7 @@ mod backups;
 mod certificates;
 mod databases;
 mod discovery;
+mod encryption;
 mod floating_ip;
 mod hold;
 mod hosts;
@@ -29,11 +30,12 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 15] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 16] = [
         hold::findings,
         hosts::findings,
         machines::findings,
         network::findings,
+        encryption::findings,
         teams::findings,
         discovery::findings,
         platform::findings,

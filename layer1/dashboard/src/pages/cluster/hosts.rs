@@ -29,6 +29,14 @@ struct HostsPage {
     charts: Vec<Chart>,
 }
 
+impl HostsPage {
+    /// Whether any host reports this WireGuard mode, and none another.
+    fn is_everywhere(&self, mode: &str) -> bool {
+        let modes = || self.rows.iter().flatten().filter_map(|row| row.host.encryption.as_deref());
+        modes().next().is_some() && modes().all(|it| it == mode)
+    }
+}
+
 struct Row {
     host: ClusterHost,
     cpu: Option<Usage>,
@@ -93,6 +101,14 @@ impl Row {
             HostState::Stopped => Tone::Danger.badge("Daemon stopped"),
             HostState::Unreachable => Tone::Danger.badge("Unreachable"),
         }
+    }
+
+    fn encryption(&self) -> Option<Badge> {
+        Some(match self.host.encryption.as_deref()? {
+            "required" => Tone::Success.badge("On"),
+            "off" => Tone::Neutral.badge("Off"),
+            _ => Tone::Warning.badge("Switching"),
+        })
     }
 
     fn reservations(&self) -> Option<String> {

@@ -1,6 +1,7 @@
 //! Each rule on a healthy cluster with one fault, and all rules on random faults.
 
 mod discovery;
+mod encryption;
 mod floating_ip;
 mod hosts;
 mod platform;
