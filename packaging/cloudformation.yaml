@@ -79,6 +79,7 @@ Resources:
         - {Description: joining, IpProtocol: tcp, FromPort: 1114, ToPort: 1114, SourceSecurityGroupId: !Ref PublicGroup}
         - {Description: router status, IpProtocol: tcp, FromPort: 5000, ToPort: 5000, SourceSecurityGroupId: !Ref PublicGroup}
         - {Description: overlay status, IpProtocol: tcp, FromPort: 5002, ToPort: 5002, SourceSecurityGroupId: !Ref PublicGroup}
+        - {Description: WireGuard, IpProtocol: udp, FromPort: 1115, ToPort: 1115, SourceSecurityGroupId: !Ref PublicGroup}
         - {Description: VXLAN, IpProtocol: udp, FromPort: 8472, ToPort: 8472, SourceSecurityGroupId: !Ref PublicGroup}
 
   # Every update of the stack resolves the image again, and adds a version of this template if it has changed. The hosts

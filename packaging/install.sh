@@ -115,6 +115,12 @@ install_packages() {
     tail -n 20 "$work/log" >&2
     fail 'apt cannot install the packages' 'correct the error above, and run this command again'
   fi
+  # The device disappears with its namespace. The recommendations of wireguard-tools can include another kernel.
+  if unshare --net ip link add probe type wireguard 2>/dev/null &&
+    ! apt-get install --yes --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 wireguard-tools >"$work/log" 2>&1 9>&-; then
+    tail -n 20 "$work/log" >&2
+    echo 'warning: apt cannot install wireguard-tools, without which traffic between hosts cannot be encrypted' >&2
+  fi
   rm -rf "$work"
   work=''
   exec 9>&-

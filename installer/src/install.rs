@@ -10,6 +10,7 @@ mod registries;
 mod restore;
 mod settings;
 mod trial;
+mod wireguard;
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -51,6 +52,13 @@ pub struct InstallArgs {
     /// Comma-separated IP addresses of all hosts of a new cluster. Run the same command on each: the first one bootstraps.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
+    /// Do not encrypt the traffic between hosts, even if all of them have WireGuard.
+    #[arg(long)]
+    no_encryption: bool,
+    /// ADDRESS:ENDPOINT:KEY for each of --peer-ips, from `flynn install`.
+    #[arg(long, hide = true, value_delimiter = ',', value_parser = wireguard::parse_peer)]
+    #[arg(requires = "peer_ips", conflicts_with = "no_encryption")]
+    wireguard_peers: Vec<host_api::Peer>,
     /// Seconds to wait for the other hosts.
     #[arg(long, default_value_t = 120)]
     timeout: u32,
@@ -158,6 +166,9 @@ pub async fn run(
     if let Some(peers) = peers.as_ref().filter(|_| is_unconfigured) {
         init::set_peers(peers.own, &peers.all)?;
     }
+    if let Some(peers) = peers.as_ref().filter(|_| !args.wireguard_peers.is_empty()) {
+        init::add_args(&wireguard::seed(&args.wireguard_peers, peers.own, &data_dir)?)?;
+    }
     if !settings.external_ip.is_empty() {
         daemon.extend(["--external-ip".to_owned(), settings.external_ip.to_string()]);
     }
@@ -190,6 +201,8 @@ pub async fn run(
         options.env.remove(operator::NETWORK_VARIABLE);
         chosen.warnings = operator::set_job_network(&mut options, given).await?;
     }
+    let notice = Box::pin(operator::encrypt_new_cluster(&options, !args.no_encryption, stdout));
+    chosen.warnings += &notice.await?;
     let hold = options.hold;
     let cluster = bootstrap(options, &settings, &data_dir).await?;
     nightly_backup::enable().await?;

@@ -8,6 +8,7 @@ mod package;
 mod release;
 mod restore;
 mod ssh;
+mod wireguard;
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -55,6 +56,13 @@ pub(crate) struct Args {
     /// their default routes
     #[arg(long, value_name = "addresses", value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
+    /// Comma-separated public addresses in the order of the hosts, for hosts behind NAT or at different providers.
+    /// They then connect only through WireGuard, on UDP port 1115
+    #[arg(long, value_name = "addresses", value_delimiter = ',')]
+    public_ips: Vec<Ipv4Addr>,
+    /// Do not encrypt the traffic between hosts, even if all of them have WireGuard
+    #[arg(long, conflicts_with = "public_ips")]
+    no_encryption: bool,
     /// HTTP port; defaults to 80
     #[arg(long, value_name = "port")]
     http_port: Option<u16>,
@@ -128,7 +136,8 @@ async fn install(mut args: Args, destinations: Vec<Ssh>, context: &mut Context<'
             package.install(host.ssh, context).await?;
         }
     }
-    let options = install_options(args, &hosts);
+    let keys = wireguard::exchange_keys(&hosts, args, context).await?;
+    let options = install_options(args, &hosts, keys);
     let words: Vec<_> = ["install"].into_iter().chain(options.iter().map(String::as_str)).collect();
     for host in others {
         context.stderr(format!("Starting {}", host.ssh.destination))?;
@@ -156,15 +165,20 @@ async fn install(mut args: Args, destinations: Vec<Ssh>, context: &mut Context<'
 
 /// Validates the arguments that name hosts.
 fn destinations(args: &Args, context: &Context<'_>) -> Result<Vec<Ssh>> {
-    let (hosts, addresses) = (args.hosts.len(), args.peer_ips.len());
+    let hosts = args.hosts.len();
     if hosts == 2 {
         return Err(Error::msg("a cluster of two hosts stops when either fails")
             .hint("name one host, or at least three"));
     }
-    if addresses != 0 && addresses != hosts {
-        return Err(Error::msg(format!(
-            "--peer-ips needs one address per host: expected {hosts}, got {addresses}"
-        )));
+    for (flag, addresses) in [("peer", args.peer_ips.len()), ("public", args.public_ips.len())] {
+        if addresses != 0 && addresses != hosts {
+            return Err(Error::msg(format!(
+                "--{flag}-ips needs one address per host: expected {hosts}, got {addresses}"
+            )));
+        }
+    }
+    if hosts == 1 && !args.public_ips.is_empty() {
+        return Err(Error::msg("--public-ips requires at least three hosts").hint("omit it"));
     }
     let program = context.environment.find_program("ssh");
     let program =
@@ -173,7 +187,7 @@ fn destinations(args: &Args, context: &Context<'_>) -> Result<Vec<Ssh>> {
 }
 
 /// The options of `flynn-host install`, which are the same on every host.
-fn install_options(args: &Args, hosts: &[Host<'_>]) -> Vec<String> {
+fn install_options(args: &Args, hosts: &[Host<'_>], keys: Option<String>) -> Vec<String> {
     let options = [
         ("domain", Some(args.domain.clone())),
         ("peer-ips", (hosts.len() > 1).then(|| checks::peer_ips(hosts))),
@@ -185,8 +199,11 @@ fn install_options(args: &Args, hosts: &[Host<'_>]) -> Vec<String> {
         ("https-port", args.https_port.map(|port| port.to_string())),
         ("network", args.network.clone()),
         ("email", args.email.clone()),
+        ("wireguard-peers", keys),
     ];
-    options.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?))).collect()
+    let given =
+        options.into_iter().filter_map(|(name, value)| Some(format!("--{name}={}", value?)));
+    given.chain(args.no_encryption.then(|| "--no-encryption".to_owned())).collect()
 }
 
 /// Runs a step of `host.sh` that must succeed.

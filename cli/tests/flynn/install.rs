@@ -238,6 +238,37 @@ async fn installation_continues_from_the_state_of_the_hosts() {
 }
 
 #[tokio::test]
+async fn keys_are_exchanged_before_any_daemon_starts() {
+    let laptop = Laptop::new();
+    let public = "--public-ips 203.0.113.1,203.0.113.2,203.0.113.3 h1 h2 h3";
+    for number in 1..=3 {
+        laptop.host(number, "version=1 has-wireguard=yes");
+        laptop.respond(&format!("h{number}.wireguard"), &format!("wireguard-key=k{number}"));
+    }
+    let install = "h2|install|--domain=shop.localhost|--peer-ips=10.0.0.1,10.0.0.2,10.0.0.3";
+    laptop.install("--no-encryption h1 h2 h3").await;
+    assert_eq!(laptop.changes()[0], format!("{install}|--no-encryption"));
+
+    laptop.host(1, "version=1 has-wireguard=yes unreachable-10.0.0.2=timed~out");
+    laptop.install(public).await;
+    let peers = "10.0.0.1:203.0.113.1:k1,10.0.0.2:203.0.113.2:k2,10.0.0.3:203.0.113.3:k3";
+    let start = format!("{install}|--wireguard-peers={peers}");
+    let expected = ["h1|wireguard|key", "h2|wireguard|key", "h3|wireguard|key", &start];
+    assert_eq!(laptop.changes()[..4], expected);
+
+    laptop.host(1, "version=1");
+    laptop.is_refused(public, &["h1: its kernel has no WireGuard"]).await;
+    let output = laptop.install("h1 h2 h3").await;
+    let warning = "will not be encrypted: no WireGuard in the kernel of h1\n";
+    assert!(output.err.contains(warning), "{output:?}");
+    assert_eq!(laptop.changes()[0], install);
+
+    laptop.host(1, &format!("{MEMBER} version=1 has-wireguard=yes wireguard-key=k1"));
+    let begun = "h1: its installation began with encryption";
+    laptop.is_refused("--no-encryption h1 h2 h3", &[begun]).await;
+}
+
+#[tokio::test]
 async fn hosts_download_the_same_release() {
     let mut laptop = Laptop::new();
     laptop.0.environment.release_sources = Some("URIs: it's\r\nSigned-By:\n key");

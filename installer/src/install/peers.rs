@@ -80,7 +80,7 @@ impl Peers {
                 if Instant::now() >= deadline {
                     let error =
                         anyhow::Error::new(error).context(format!("timed out waiting for {ip}"));
-                    let hint = "run the same command there and open the internal ports, then run it here again";
+                    let hint = "run the same command there and open the internal ports (UDP 1115 too), then run it here again";
                     return Err(hinted(error, hint));
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -6,11 +6,11 @@ use kit_ids::HostId;
 
 use super::package::Package;
 use super::ssh::{Facts, Failure, Ssh};
-use super::{Args, release};
+use super::{Args, release, wireguard};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-const PURGE: &str = "flynn-host teardown; rm -rf /var/lib/flynn /etc/flynn";
+pub(super) const PURGE: &str = "flynn-host teardown; rm -rf /var/lib/flynn /etc/flynn";
 
 /// A host that responded.
 pub(super) struct Host<'a> {
@@ -78,10 +78,17 @@ pub(super) async fn check<'a>(
     if hosts.len() == all.len() {
         match_earlier_run(&mut hosts, &mut problems);
     }
-    probe(&hosts, &mut problems, context).await?;
+    let warning = wireguard::check(&hosts, args, &mut problems);
+    // With public addresses, the hosts may reach each other only once they have keys.
+    if args.public_ips.is_empty() {
+        probe(&hosts, &mut problems, context).await?;
+    }
     let version =
         if downloads { release::choose(&hosts, &mut problems, context).await? } else { None };
     if problems.0.is_empty() {
+        if let Some(warning) = warning {
+            context.stderr(warning)?;
+        }
         return Ok((hosts, version));
     }
     Err(Error::msg(format!(
@@ -150,8 +157,7 @@ fn choose_address(
     };
     if hosts > 1 && !default.is_private() && addresses.iter().any(Ipv4Addr::is_private) {
         return Err(format!(
-            "it has public and private addresses, and traffic between hosts is not encrypted: \
-             choose one of {list} with --peer-ips"
+            "it has public and private addresses: choose one of {list} with --peer-ips"
         ));
     }
     Ok(default)
@@ -268,8 +274,8 @@ async fn probe(
             let source = facts.get(&format!("source-{address}"));
             if !cause.is_empty() && !theirs.has("has-firewall") {
                 problems.add(host.ssh, format!(
-                    "it cannot reach {peer} ({cause}): allow TCP 1111, 1113, 5000, 5002 and UDP 8472 between \
-                     the hosts, or choose other addresses with --peer-ips"
+                    "it cannot reach {peer} ({cause}): allow TCP 1111, 1113, 5000, 5002 and UDP 1115, 8472 between \
+                     the hosts, choose other addresses with --peer-ips, or pass --public-ips"
                 ));
             } else if source != host.address.to_string() {
                 problems.add(host.ssh, format!(

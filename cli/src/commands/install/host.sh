@@ -11,6 +11,8 @@ purge="flynn-host teardown; rm -r $data_dir /etc/flynn"
 # Holds the upload, and then a file with its checksum and version: "installed" or "installed-build". For a
 # release, it holds the download, and the file "pending" with the version while apt installs it.
 uploads=/var/lib/flynn-install
+# The WireGuard key's files, with .key and .pub. `flynn-host install` gives the private key to the daemon, and deletes it.
+wireguard=$data_dir/wireguard-install
 # The steps prepare and unpack take another name as their second argument.
 export package=flynn
 
@@ -68,6 +70,9 @@ step_inspect() {
   if [ -e "$data_dir/host.redb" ] || grep -qs -e --peer-ips /etc/flynn/host.json; then fact has-state yes; fi
   [ ! -e "$data_dir/bootstrap.json" ] || fact has-bootstrap yes
   [ -z "$(holder 1111)" ] || fact runs-discoverd yes
+  # The device disappears with its network namespace.
+  if unshare --net ip link add probe type wireguard 2>/dev/null; then fact has-wireguard yes; fi
+  fact wireguard-key "$(cat "$wireguard.pub" 2>/dev/null)"
   # The daemon will open its ports in these rules.
   if iptables -S INPUT 2>/dev/null | grep -Eq '^-P INPUT DROP|^-A INPUT -j (DROP|REJECT)'; then fact has-firewall yes; fi
   for check in check_system check_options check_kernel check_memory check_space check_ports; do
@@ -178,6 +183,23 @@ install_release() {
     apt_install "$1" "$1"/release/{flynn,flynn-build}"_$2_amd64.deb" && rm "$1/pending" || status=1
   rm -rf "$1/release"
   return "$status"
+}
+
+# Installs wireguard-tools. With the argument "key", also reports a public key, unless this host cannot use it.
+step_wireguard() {
+  local log
+  if ! command -v wg >/dev/null; then
+    log=$(mktemp -d) || exit
+    # Its recommended packages can include another kernel.
+    apt_install "$log" --no-install-recommends wireguard-tools || fail 'cannot install wireguard-tools: fix this, or pass --no-encryption'
+    rm -r "$log"
+  fi
+  [ "${1:-}" = key ] && "$program" encryption --help &>/dev/null && ! grep -qs -e --wireguard-port /etc/flynn/host.json || return 0
+  if [ ! -s "$wireguard.pub" ]; then
+    mkdir -p "$data_dir" && (umask 077 && wg genkey >"$wireguard.key") && sync "$wireguard.key" &&
+      wg pubkey <"$wireguard.key" >"$wireguard.pub" && sync "$wireguard.pub" "$data_dir" || exit
+  fi
+  fact wireguard-key "$(cat "$wireguard.pub")"
 }
 
 step_install() { exclusively "$program" install --yes --brief --no-client "$@"; }
