@@ -34,6 +34,17 @@ where
     });
 }
 
+/// [`on_cluster`] with hosts that have wireguard-go. Encryption is off at first.
+pub fn on_wireguard_cluster<F, T>(prefix: &str, count: usize, test: F)
+where
+    F: FnOnce(Cluster) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_wireguard_hosts(prefix, count, async |network, nodes| {
+        test(Cluster::bootstrap(prefix, network, nodes, &[]).await?).await
+    });
+}
+
 /// [`on_cluster`] with the platform of a backup.
 pub fn on_restored_cluster<F, T>(prefix: &str, count: usize, backup: &str, test: F)
 where
@@ -68,8 +79,25 @@ where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
+    on_network(|network| network, prefix, count, test);
+}
+
+/// [`on_peered_hosts`] with hosts that have wireguard-go.
+pub fn on_wireguard_hosts<F, T>(prefix: &str, count: usize, test: F)
+where
+    F: FnOnce(Hosts, Vec<Node>) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_network(Hosts::with_wireguard_go, prefix, count, test);
+}
+
+fn on_network<F, T>(configure: fn(Hosts) -> Hosts, prefix: &str, count: usize, test: F)
+where
+    F: FnOnce(Hosts, Vec<Node>) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
     let _slot = Slot::acquire(Demand::Cluster);
-    let network = Hosts::in_sandbox().expect("a sandbox");
+    let network = configure(Hosts::in_sandbox().expect("a sandbox"));
     let hosts: Vec<_> = (1..=count)
         .map(|number| Arc::new(new_host(&network, &format!("{prefix}{number}")).expect("a host")))
         .collect();
@@ -157,7 +185,12 @@ impl Cluster {
 
     /// An empty machine with the next host's name. The caller adds it to `others`.
     pub fn next_machine(&self) -> anyhow::Result<Node> {
-        let id = format!("{}{}", self.prefix, self.others.len() + 2);
+        self.machine(self.others.len() + 2)
+    }
+
+    /// An empty machine whose name ends with this number.
+    pub fn machine(&self, number: usize) -> anyhow::Result<Node> {
+        let id = format!("{}{number}", self.prefix);
         Node::remote(Arc::new(new_host(&self.network, &id)?))
     }
 

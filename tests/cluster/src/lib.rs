@@ -13,7 +13,10 @@ pub mod several;
 mod shared;
 mod slots;
 
-pub use cluster::{Cluster, on_cluster, on_peered_hosts, on_prepared_cluster, on_restored_cluster};
+pub use cluster::{
+    Cluster, on_cluster, on_peered_hosts, on_prepared_cluster, on_restored_cluster,
+    on_wireguard_cluster, on_wireguard_hosts,
+};
 pub use counts::Counts;
 pub use history::History;
 pub use jobs::{Output, Run};

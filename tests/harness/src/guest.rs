@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 use crate::command;
 
 const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,udev,e2fsprogs,squashfs-tools,\
-                        erofs-utils,iproute2,nftables,procps,kmod,util-linux,mount";
+                        erofs-utils,iproute2,nftables,procps,kmod,util-linux,mount,wireguard-tools";
 /// Increased when the guest is made in another way.
 const RECIPE: u32 = 2;
 const LIMIT: Duration = Duration::from_secs(900);
@@ -33,6 +33,8 @@ pub struct Load {
     pub beside: Vec<PathBuf>,
     /// Static programs, run in this order.
     pub programs: Vec<PathBuf>,
+    /// Only tests with this text in their names run.
+    pub filter: String,
 }
 
 /// Starts the guest and runs the programs in it; fails when one of them does.
@@ -117,6 +119,7 @@ fn make_disk(staged: &Path) -> anyhow::Result<()> {
 
 /// The second disk: the programs and the script that runs them.
 fn payload(scratch: &Path, load: &Load) -> anyhow::Result<PathBuf> {
+    anyhow::ensure!(!load.filter.contains('\''), "the filter must not contain a quote");
     let root = scratch.join("payload");
     std::fs::create_dir_all(&root)?;
     for name in &load.beside {
@@ -128,7 +131,8 @@ fn payload(scratch: &Path, load: &Load) -> anyhow::Result<PathBuf> {
     for (number, program) in load.programs.iter().enumerate() {
         std::fs::copy(program, root.join(format!("program-{number}")))
             .with_context(|| program.display().to_string())?;
-        writeln!(script, "echo '{BEGIN}{number}'; /payload/program-{number} --test-threads=1")?;
+        let run = format!("/payload/program-{number} --test-threads=1 '{}'", load.filter);
+        writeln!(script, "echo '{BEGIN}{number}'; {run}")?;
         writeln!(script, "echo \"{END}{number} $?\"")?;
     }
     std::fs::write(root.join("run"), script)?;

@@ -24,6 +24,7 @@ const NETWORK: [u8; 3] = [172, 31, 0];
 #[derive(Debug)]
 pub struct Hosts {
     dir: PathBuf,
+    uses_wireguard_go: bool,
 }
 
 /// The number of hosts that this process has added; tests of one process share the network.
@@ -35,6 +36,8 @@ pub struct Host {
     pub id: String,
     pub ip: Ipv4Addr,
     pub dir: PathBuf,
+    /// Variables of all commands on this host.
+    env: Vec<(&'static str, &'static str)>,
     init: Option<Child>,
     init_pid: u32,
 }
@@ -47,10 +50,15 @@ impl Hosts {
         )?;
         let dir = PathBuf::from(state).join("hosts");
         std::fs::create_dir_all(&dir)?;
-        let hosts = Self { dir };
+        let hosts = Self { dir, uses_wireguard_go: false };
         let _turn = ADDED.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.make_bridge()?;
         Ok(hosts)
+    }
+
+    /// Lets the daemons of the hosts that are added use wireguard-go, because the kernel may have no WireGuard.
+    pub fn with_wireguard_go(self) -> Self {
+        Self { uses_wireguard_go: true, ..self }
     }
 
     fn make_bridge(&self) -> anyhow::Result<()> {
@@ -105,8 +113,12 @@ impl Hosts {
         let pin = dir.join("mount-namespace");
         std::fs::write(&pin, "")?;
         name_mount_namespace(&pin)?;
-        let mut host = Host { id: id.to_owned(), ip, dir, init: None, init_pid: 0 };
+        let mut host =
+            Host { id: id.to_owned(), ip, dir, env: Vec::new(), init: None, init_pid: 0 };
         host.boot()?;
+        if self.uses_wireguard_go {
+            host.use_wireguard_go()?;
+        }
         Ok(host)
     }
 }
@@ -196,8 +208,16 @@ impl Host {
         let mut command = Command::new("nsenter");
         command.arg(format!("--target={}", self.init_pid));
         command.args(["--mount", "--net", "--pid", "--"]).arg(program);
-        command.current_dir("/");
+        command.current_dir("/").envs(self.env.iter().copied());
         command
+    }
+
+    fn use_wireguard_go(&mut self) -> anyhow::Result<()> {
+        // The control socket is named after the device, which all hosts call the same.
+        self.run(&["mkdir", "-p", "/run/wireguard"])?;
+        self.run(&["mount", "-t", "tmpfs", "tmpfs", "/run/wireguard"])?;
+        self.env.push(("FLYNN_WIREGUARD_GO", "/usr/bin/wireguard-go"));
+        Ok(())
     }
 
     /// The ids of the host's processes named `name`, as seen by this process.

@@ -2,6 +2,7 @@
 //!
 //! The program is `flynn-dev`; the cluster tests use the library. Nothing here runs on a real host.
 
+pub mod capture;
 pub mod checks;
 mod clock;
 pub mod cluster;

@@ -59,6 +59,9 @@ enum Command {
         /// Files that the programs expect beside them, relative to the directory of built programs
         #[arg(long)]
         beside: Vec<PathBuf>,
+        /// Runs only the tests with this text in their names
+        #[arg(long, default_value = "")]
+        filter: String,
         /// Static test programs; without any, only builds the virtual machine's disk
         programs: Vec<PathBuf>,
     },
@@ -93,8 +96,8 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::Guest { cache, programs, .. } if programs.is_empty() => {
             guest::disk(&cache).map(|_| ExitCode::SUCCESS)
         }
-        Command::Guest { cache, bin, beside, programs } => {
-            guest::run(&cache, &guest::Load { bin, beside, programs })
+        Command::Guest { cache, bin, beside, filter, programs } => {
+            guest::run(&cache, &guest::Load { bin, beside, programs, filter })
         }
         Command::Cluster(args) => cluster::run(args),
         Command::Check { root } => checks::run(&root),

@@ -18,6 +18,16 @@ const EXT4_IOC_SHUTDOWN: Opcode = opcode::read::<u32>(b'X', 125);
 const EXT4_GOING_FLAGS_NOLOGFLUSH: u32 = 2;
 /// How long the kernel may take to release a disk and the loop devices of the images on it.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The priorities of the routing rules with which a kernel starts.
+const DEFAULT_RULES: [u32; 3] = [0, 32766, 32767];
+
+/// A line of `ip -json rule`.
+#[derive(serde::Deserialize)]
+struct Rule {
+    priority: u32,
+    #[serde(default)]
+    table: String,
+}
 
 impl Host {
     /// Cuts the power: the host loses everything that was not synced, its mounts and its network configuration, and no
@@ -87,11 +97,19 @@ impl Host {
         // The sockets of killed processes would send their FIN when the link is up again.
         inside(&["ss", "--tcp", "--numeric", "--kill"])?;
         // Deleting the bridge and the tunnel also disconnects the namespaces of jobs.
-        for kind in ["bridge", "vxlan"] {
+        for kind in ["bridge", "vxlan", "wireguard"] {
             let listed = inside(&["ip", "-json", "link", "show", "type", kind])?;
             let links: Vec<Link> = serde_json::from_str(&listed)?;
             for link in links.iter().filter(|link| !link.ifname.is_empty()) {
                 inside(&["ip", "link", "del", &link.ifname])?;
+            }
+        }
+        let rules: Vec<Rule> = serde_json::from_str(&inside(&["ip", "-json", "rule"])?)?;
+        for rule in rules.iter().filter(|rule| !DEFAULT_RULES.contains(&rule.priority)) {
+            inside(&["ip", "rule", "del", "priority", &rule.priority.to_string()])?;
+            if rule.table.parse::<u32>().is_ok() {
+                // This fails if the table never had a route.
+                drop(inside(&["ip", "route", "flush", "table", &rule.table]));
             }
         }
         inside(&["nft", "flush", "ruleset"])?;

@@ -2,6 +2,7 @@
 //!
 //! `LONG=1` adds the three hosts, which are restored from the backup of the one. `ENGINES=redis,mysql`
 //! selects engines. `FAULTS=short` skips the single host, and `FAULTS=long` also adds the faults of `script/soak`.
+//! `ENCRYPTED=1` instead captures the replication between three hosts with WireGuard.
 
 mod commands;
 mod drill;
@@ -13,9 +14,11 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    DOMAIN, Platform, on_cluster, on_platform_with_disk, on_restored_cluster, until,
+    Cluster, DOMAIN, Node, Platform, on_cluster, on_platform_with_disk, on_restored_cluster,
+    on_wireguard_cluster, until,
 };
 
+use crate::encryption::{capture, ensure_encrypted};
 use crate::examples::{Example, configure_git};
 use crate::update::{import_with, update};
 
@@ -63,6 +66,11 @@ fn database_engines_keep_their_data() {
         |engine: &&Engine| selected.is_empty() || selected.split(',').any(|it| it == engine.name);
     let engines: &[&'static Engine] = &ENGINES.iter().filter(is_selected).collect::<Vec<_>>();
     assert!(!engines.is_empty(), "unknown ENGINES={selected}");
+    if std::env::var_os("ENCRYPTED").is_some() {
+        return on_wireguard_cluster("engines", 3, async |cluster| {
+            replication_is_encrypted(&cluster, engines).await
+        });
+    }
     if let Ok(form) = std::env::var("FAULTS") {
         return on_cluster("engines", 3, async |mut cluster| {
             push(&cluster.platform, engines).await?;
@@ -112,6 +120,27 @@ fn database_engines_keep_their_data() {
         note("the data survived a cluster restore");
         faults::run(&mut cluster, engines, false).await
     });
+}
+
+/// What an app stores is readable between the hosts, until they encrypt.
+async fn replication_is_encrypted(cluster: &Cluster, engines: &[&Engine]) -> anyhow::Result<()> {
+    cluster.others.iter().try_for_each(Node::import_platform)?;
+    push(&cluster.platform, engines).await?;
+    let store = async |marker: &str| {
+        let capture = capture(cluster)?;
+        for engine in engines {
+            faults::until_replicated(cluster, engine).await?;
+            add_item(&cluster.platform, engine.app, &format!("{marker}-{}", engine.name)).await?;
+            faults::until_replicated(cluster, engine).await?;
+        }
+        anyhow::Ok(capture)
+    };
+    let mut control = store("readable").await?;
+    control.stop()?;
+    ensure!(control.contains("readable-")?, "the capture misses the items");
+    drop(control);
+    cluster.operator(&["encryption", "enable"])?;
+    ensure_encrypted(&mut store("concealed").await?, "concealed")
 }
 
 /// Pushes each example, whose `app.json` adds its database.

@@ -17,6 +17,7 @@ mod deploys;
 mod dockerfile;
 mod doctor;
 mod drains;
+mod encryption;
 mod engines;
 mod etcd;
 mod exact;

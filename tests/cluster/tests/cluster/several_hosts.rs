@@ -5,6 +5,7 @@
 
 mod crowd;
 mod databases;
+mod encryption;
 mod faults;
 mod floating_ip;
 mod joining;
@@ -17,7 +18,7 @@ mod single_servers;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use cluster_tests::{Cluster, on_cluster};
+use cluster_tests::{Cluster, on_cluster, on_wireguard_cluster};
 use serde_json::json;
 
 /// Jobs of the app, once there are hosts for them.
@@ -111,7 +112,7 @@ fn the_cluster_survives_pauses_and_clock_skew() {
 
 #[test]
 fn the_cluster_grows_shrinks_and_survives_a_power_cut() {
-    on_cluster("growing", 1, async |mut cluster| {
+    on_wireguard_cluster("growing", 1, async |mut cluster| {
         let (cluster, times) = (&mut cluster, Parameters::from_env());
         app(cluster).await?;
         joining::grow_to_three_hosts(cluster).await.context("three hosts")?;
@@ -124,7 +125,10 @@ fn the_cluster_grows_shrinks_and_survives_a_power_cut() {
         }
         crowd::scale_up_and_down(cluster, times).await.context("many jobs")?;
         members::replace_one_and_remove_two(cluster).await.context("leaving hosts")?;
-        faults::power_fails(cluster, times).await.context("power cut")
+        encryption::switch_on(cluster).context("switch to WireGuard")?;
+        faults::power_fails(cluster, times).await.context("power cut")?;
+        encryption::join_and_forget(cluster).await.context("join with WireGuard")?;
+        encryption::switch_off(cluster).context("switch back")
     });
 }
 

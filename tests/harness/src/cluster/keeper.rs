@@ -114,7 +114,8 @@ impl Keeper {
         ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
         let ips: Vec<_> = self.members.values().map(|member| member.host.ip.to_string()).collect();
         let (hosts, peers) = (ips.len().to_string(), ips.join(","));
-        let args = ["bootstrap", "--min-hosts", &hosts, "--peer-ips", &peers];
+        // `add` admits hosts, which exchanges no keys.
+        let args = ["bootstrap", "--no-encryption", "--min-hosts", &hosts, "--peer-ips", &peers];
         let mut bootstrap = first.host.flynn_host(&self.bin, &args);
         bootstrap.args(["--job-timeout", "120", "--data-dir"]).arg(first.host.data_dir());
         bootstrap.env("CLUSTER_DOMAIN", domain).stdout(Stdio::piped());

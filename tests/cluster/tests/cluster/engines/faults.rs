@@ -192,7 +192,10 @@ fn hosts(cluster: &Cluster, engine: &Engine) -> anyhow::Result<Vec<usize>> {
     Ok(hosts)
 }
 
-async fn until_replicated(cluster: &Cluster, engine: &Engine) -> anyhow::Result<Vec<usize>> {
+pub(super) async fn until_replicated(
+    cluster: &Cluster,
+    engine: &Engine,
+) -> anyhow::Result<Vec<usize>> {
     let mut found = Ok(Vec::new());
     let waited = until("all servers replicate", async || {
         found = hosts(cluster, engine);

@@ -15,6 +15,8 @@ pub(super) async fn grow_to_three_hosts(cluster: &mut Cluster) -> anyhow::Result
     let loads = loads(&[&cluster.platform.node])?;
     let token = cluster.operator(&["join-token", "--uses", "2"])?;
     let second = cluster.next_machine()?;
+    // Later builds would otherwise fetch their large layers through wireguard-go.
+    second.import_platform()?;
     let wrong = format!("{}_{}", token.rsplit_once('_').context("no token")?.0, "0".repeat(32));
     ensure_refused(&second, &wrong, "the join token is wrong")?;
     let file = second.host.dir.join("token");
@@ -25,6 +27,7 @@ pub(super) async fn grow_to_three_hosts(cluster: &mut Cluster) -> anyhow::Result
     cluster.others.push(second);
 
     let third = cluster.next_machine()?;
+    third.import_platform()?;
     let output = join(&third, &[&token]).with_context(|| logs(cluster))?;
     note(&output);
     ensure!(output.contains("hosts: 3, discoverd voters: 3\nthe platform is scaled"), "{output}");
@@ -67,7 +70,7 @@ fn run(node: &Node, timeout: u32, args: &[&str]) -> anyhow::Result<(bool, String
     Ok((done.status.success(), String::from_utf8(([done.stdout, done.stderr]).concat())?))
 }
 
-fn join(node: &Node, args: &[&str]) -> anyhow::Result<String> {
+pub(super) fn join(node: &Node, args: &[&str]) -> anyhow::Result<String> {
     let (has_joined, output) = run(node, TIMEOUT, args)?;
     ensure!(has_joined, "{output}\n{}", node.log());
     Ok(output)
