@@ -1,11 +1,13 @@
 //! `flynn env`: the environment of the app's processes. Every change is a new release.
 
 pub(super) mod listing;
+mod shared;
 
 use std::collections::BTreeMap;
 
 use controller_api::{
     EnvChange, ProcessEnvChange, Release, Variable, check_variable_name, env_file, references,
+    write_only,
 };
 
 use super::{deploy, parse_variable, release_id};
@@ -19,9 +21,12 @@ use crate::role;
     flynn env set [-t <proc>] <var>=<val>...\n\
     flynn env set [-t <proc>] --file <file>\n\
     flynn env set [-t <proc>] --reference <var>=<template>...\n\
+    flynn env set [-t <proc>] --write-only [--file <file>] [<var>=<val>...]\n\
+    flynn env set --shared <var>[=<shared var>]...\n\
     flynn env unset [-t <proc>] <var>...\n\
     flynn env get [-t <proc>] <var>\n\
-    flynn env [-t <proc>] --references [--json]")]
+    flynn env [-t <proc>] --references [--json]\n\
+    flynn env shared [--team <team>] [--json | set | unset | get | deploy]")]
 pub(crate) struct Args {
     /// Process type to read or change; by default, the variables shared by all types
     #[arg(short = 't', long, global = true)]
@@ -46,6 +51,12 @@ enum Action {
         /// Replace ${NAME} in the values with that variable, now and whenever it changes
         #[arg(long)]
         reference: bool,
+        /// Never show the values again. Only the app's jobs and builds get them
+        #[arg(long, conflicts_with = "reference")]
+        write_only: bool,
+        /// Refer to shared variables of the app's team, as NAME or NAME=SHARED_NAME, and deploy their current values
+        #[arg(long, conflicts_with_all = ["file", "reference", "write_only"])]
+        shared: bool,
         /// NAME=VALUE
         #[arg(required_unless_present = "file")]
         vars: Vec<String>,
@@ -61,6 +72,8 @@ enum Action {
         /// Name of the variable
         var: String,
     },
+    /// List or change the shared variables of a team
+    Shared(shared::Args),
 }
 
 type Vars = BTreeMap<String, String>;
@@ -75,16 +88,26 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(_) if args.json => Err(Error::msg("--json applies only to the list of variables")),
         Some(Action::Get { var }) => get(process_type, &var, context).await,
-        Some(Action::Set { file, reference, vars }) => {
-            let mut pairs = match file {
-                Some(file) => read(&file, context)?,
-                None => Vec::new(),
-            };
+        Some(Action::Shared(_) | Action::Set { shared: true, .. }) if process_type.is_some() => {
+            Err(Error::msg("shared variables apply to all process types, so -t is not allowed"))
+        }
+        Some(Action::Shared(args)) => Box::pin(shared::run(args, context)).await,
+        Some(Action::Set { shared: true, vars, .. }) => {
+            let mut change = EnvChange::default();
             for text in &vars {
-                pairs.push(pair(text)?);
+                let (name, shared) = text.split_once('=').unwrap_or((text.as_str(), text.as_str()));
+                change.shared.insert(name.to_owned(), shared.to_owned());
             }
+            send(&change, context).await
+        }
+        Some(Action::Set { file, reference, write_only, vars, .. }) => {
+            let pairs = pairs(file.as_deref(), &vars, context)?;
             let mut variables = ProcessEnvChange::default();
-            if reference { &mut variables.references } else { &mut variables.set }.extend(pairs);
+            match (reference, write_only) {
+                (true, _) => variables.references.extend(pairs),
+                (false, true) => variables.write_only.extend(pairs),
+                (false, false) => variables.set.extend(pairs),
+            }
             change(process_type, variables, context).await
         }
         Some(Action::Unset { vars }) => {
@@ -92,6 +115,26 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 .await
         }
     }
+}
+
+/// The variables of a file, then those of the arguments.
+fn pairs(
+    file: Option<&str>,
+    vars: &[String],
+    context: &mut Context<'_>,
+) -> Result<Vec<(String, String)>> {
+    let mut pairs = match file {
+        Some(file) => read(file, context)?,
+        None => Vec::new(),
+    };
+    for text in vars {
+        pairs.push(pair(text)?);
+    }
+    Ok(pairs)
+}
+
+fn write_only_error(name: &str) -> Error {
+    Error::msg(format!("cannot read {name}: it has a write-only value"))
 }
 
 pub(super) fn pair(text: &str) -> Result<(String, String)> {
@@ -119,6 +162,7 @@ async fn list(
     let release = deploy::current(&controller, &app).await?;
     let vars = release.as_ref().map(|release| effective_env(release, process_type)).transpose()?;
     let mut vars = vars.unwrap_or_default();
+    shared::warn_of_outdated_variables(&controller, &app, context).await?;
     if role::hides_values(&controller, &app, vars.values()).await? {
         if only_references {
             return Err(Error::msg(role::hidden_values(&app)));
@@ -155,6 +199,7 @@ async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -
         return Err(Error::msg(role::hidden_values(&app)));
     }
     match vars.get(var) {
+        Some(value) if write_only::has_placeholder(value) => Err(write_only_error(var)),
         Some(value) => context.print_values(&format!("{value}\n")),
         None => Err(Error::verbatim(format!(
             "var {var:?} not found in release {:?}",
@@ -184,14 +229,18 @@ async fn change(
     variables: ProcessEnvChange,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
     let change = match process_type {
         Some(name) => {
             EnvChange { processes: [(name.to_owned(), variables)].into(), ..EnvChange::default() }
         }
         None => EnvChange::default().with("", variables),
     };
-    let id = deploy::request(&controller, &app, context, || controller.change_env(&app, &change));
+    send(&change, context).await
+}
+
+async fn send(change: &EnvChange, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let id = deploy::request(&controller, &app, context, || controller.change_env(&app, change));
     let id = id.await.map_err(|error| match error.invalid_field() {
         // The original client defines this message.
         Some("process") => Error::verbatim(error.plain().to_string()),

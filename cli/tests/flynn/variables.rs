@@ -129,3 +129,39 @@ async fn all_variables_of_an_imported_app_follow_its_own_database() {
     );
     assert_eq!(copy["meta"]["reference:DB:worker"], "${MYSQL_DATABASE}");
 }
+
+#[tokio::test]
+async fn write_only_and_shared_variables_are_set_and_deployed() {
+    let cluster = TestCluster::start().await;
+    cluster.app_with("shop", json!({"artifacts": []}), json!({})).await;
+    let user = TestUser::of(&cluster);
+    for (words, status, text) in [
+        ("env set --write-only KEY=SECRET", 0, "Created release"),
+        ("env", 0, "[write-only:"),
+        ("env get KEY", 1, "cannot read KEY: it has a write-only value"),
+        ("env shared set --write-only TOKEN=SECRET", 0, "Changed the shared variables"),
+        ("env shared get TOKEN", 1, "cannot read TOKEN"),
+        ("env shared set HOST=first", 0, "of team default"),
+        ("env set --shared TOKEN MAIL=HOST", 0, "Created release"),
+        ("env shared set HOST=second", 0, "flynn env shared --team default deploy"),
+        ("env shared", 0, "shop (outdated)"),
+        ("env", 0, "flynn -a shop env set --shared MAIL=HOST"),
+        ("env shared unset HOST", 1, "first unset MAIL of shop"),
+        ("env shared --team default deploy", 0, "All apps have the current values"),
+        ("env get MAIL", 0, "second"),
+        ("env shared --team nosuch", 1, "cannot find the shared variables"),
+        (
+            "export -f e.tar",
+            0,
+            "leaves out write-only variables and references to them: KEY, TOKEN",
+        ),
+        ("import -f e.tar -n copy", 0, ""),
+    ] {
+        let app = if words.starts_with("import") { "" } else { "-a shop " };
+        let output = user.flynn(&format!("{app}{words}")).await;
+        let printed = format!("{}{}", output.out, output.err);
+        let is_expected = output.status == status && printed.contains(text);
+        assert!(is_expected && !printed.contains("SECRET"), "{words}: {output:?}");
+    }
+    assert_eq!(cluster.release("copy").await["env"], json!({"MAIL": "second"}));
+}

@@ -43,7 +43,8 @@ pub(super) async fn export(
     role::require(&controller, &app, Role::Deployer, "an export").await?;
     let release = deploy::current(&controller, &app).await?;
     let nothing = || Error::msg(format!("{app} has no code to export")).hint("deploy it first");
-    let release = release.filter(|it| !it.artifacts.is_empty()).ok_or_else(nothing)?;
+    let mut release = release.filter(|it| !it.artifacts.is_empty()).ok_or_else(nothing)?;
+    super::leave_out_write_only(&mut release, context)?;
     let (name, process) = select_process(&release, process_type)?;
     let directory =
         tempfile::tempdir().map_err(Error::io("cannot create a temporary directory"))?;

@@ -10,6 +10,7 @@ pub(crate) mod deletion;
 pub(crate) mod deployments;
 pub(crate) mod domain;
 pub(crate) mod egress;
+pub(crate) mod encryption;
 pub(crate) mod events;
 pub(crate) mod fields;
 pub(crate) mod formations;
@@ -31,6 +32,7 @@ pub(crate) mod sizes;
 pub(crate) mod status;
 mod team;
 pub(crate) mod transfer;
+pub(crate) mod variables;
 pub(crate) mod volumes;
 
 use std::collections::BTreeMap;

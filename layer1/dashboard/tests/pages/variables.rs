@@ -144,3 +144,33 @@ async fn a_build_variable_that_changed_after_the_build_offers_a_rebuild() {
         assert_eq!(page.contains("/deployments/rebuild"), is_offered, "{change}");
     }
 }
+
+#[tokio::test]
+async fn write_only_and_shared_variables_are_set_and_never_shown() {
+    let site = Site::start().await;
+    site.cluster.app("shop").await;
+    let browser = site.login("ada", "deployer", On::Team("default")).await;
+    let (app, team) = ("/apps/shop/environment", "/teams/default");
+    let shared = [("name", "TOKEN"), ("value", "SECRET"), ("write_only", "on")];
+    let own = [("name", "KEY"), ("value", "SECRET")];
+    for (path, action, fields, shown) in [
+        (app, "write-only", &own[..], ">Write-only</span>"),
+        (team, "variables", &shared[..], "/variables/TOKEN/delete"),
+        (app, "shared", &shared[..1], ">Shared</span>"),
+        (team, "variables", &shared[..2], "/apps/shop/environment/shared/deploy"),
+        (app, "shared/deploy", &shared[..0], ">Shared</span>"),
+    ] {
+        let done = browser.post(&format!("{path}/{action}"), fields).await;
+        assert!(done.status == 303 && !done.notice.is_empty(), "{action}: {done:?}");
+        site.cluster.settle("shop").await;
+        let page = browser.get(path).await.body;
+        assert!(page.contains(shown) && !page.contains("SECRET"), "{action}: {page}");
+        let is_outdated = browser.get(app).await.body.contains("Shared variables are outdated");
+        assert_eq!(is_outdated, shown.ends_with("/deploy"), "{action}");
+    }
+    let value = browser.get(&format!("{app}/value?name=TOKEN&process=")).await.body;
+    assert!(value.starts_with("[write-only:"), "{value}");
+    site.cluster.patch("/apps/shop/env", r#"{"unset": ["TOKEN"]}"#).await.ok();
+    let done = browser.post(&format!("{team}/variables/TOKEN/delete"), &[]).await;
+    assert_eq!(done.notice, "TOKEN was deleted.", "{done:?}");
+}

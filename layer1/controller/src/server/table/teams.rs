@@ -23,7 +23,7 @@ pub(super) fn rows() -> Vec<Row> {
             .checks(Viewer, "the team")
             .returns::<api::Team>(),
         delete("/teams/{team}", ClusterAdmin, teams::delete, "Delete a team")
-            .note("It must have no apps, groups or members.")
+            .note("It must have no apps, groups, shared variables or members.")
             .returns::<bodies::AnyObject>(),
         put(member, Authenticated, grants::put_on_team, "Grant a role on a team")
             .checks(Admin, "the team")

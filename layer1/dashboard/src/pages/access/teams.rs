@@ -1,9 +1,13 @@
 //! Teams with their members, apps and quotas.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
 use axum::Router;
 use axum::extract::{Path, Query};
-use controller_api::{DEFAULT_TEAM, Grant, Invitation, QuotaLimits, Role, Team, TeamQuota, Token};
+use controller_api::{
+    DEFAULT_TEAM, Grant, Invitation, QuotaLimits, Role, SharedVariable, Team, TeamQuota, Token,
+};
 use kit_http::routing::{get, post};
 use kit_units::{Bytes, parse_binary_size};
 
@@ -11,7 +15,7 @@ use super::{Listing, Pager, Scope, Scoped as _, TokenExt as _};
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::{Page, View, render};
-use crate::ui::Unit;
+use crate::ui::{Command, Unit};
 use crate::visitor::Api;
 use crate::{Routes, ui};
 
@@ -47,6 +51,9 @@ struct TeamPage {
     apps: Vec<String>,
     scope: Scope,
     can_manage: bool,
+    can_deploy: bool,
+    variables: Vec<SharedVariable>,
+    outdated: BTreeMap<String, Command>,
     grants: Vec<Grant>,
     invitations: Vec<Invitation>,
     tokens: Vec<Token>,
@@ -103,15 +110,35 @@ impl Quota {
 
 async fn show(page: Page, Path(name): Path<String>) -> View {
     let api = &page.api;
-    let (team, quota, invitations, tokens) =
-        tokio::join!(api.team(&name), api.quota(&name), api.invitations(), api.tokens());
+    let (team, quota, invitations, tokens, variables) = tokio::join!(
+        api.team(&name),
+        api.quota(&name),
+        api.invitations(),
+        api.tokens(),
+        api.shared_env(&name)
+    );
     let (Team { name, role, apps, members: grants, .. }, mut invitations, mut tokens) =
         (team?, invitations?, tokens?);
     let (scope, can_manage) = (Scope::Team(name.clone()), role >= Role::Admin);
     invitations.retain(|invitation| invitation.scope() == scope);
     tokens.retain(|token| can_manage && token.scope() == scope);
     let quotas = quota.as_ref().map(Quota::all).unwrap_or_default();
-    render(&TeamPage { page, name, apps, scope, can_manage, grants, invitations, tokens, quotas })
+    let (variables, can_deploy) = (variables?, role >= Role::Deployer);
+    let outdated = super::variables::outdated_apps(&variables);
+    render(&TeamPage {
+        page,
+        name,
+        apps,
+        scope,
+        can_manage,
+        can_deploy,
+        variables,
+        outdated,
+        grants,
+        invitations,
+        tokens,
+        quotas,
+    })
 }
 
 async fn create(Api(api): Api, fields: Fields) -> Result<Done> {

@@ -1,6 +1,7 @@
 //! An app's variables. Stored values enter the page only on request, and edits are deployed together after a review.
 
 mod draft;
+mod immediate;
 mod notes;
 
 use std::collections::BTreeSet;
@@ -10,8 +11,8 @@ use axum::Router;
 use axum::extract::Query;
 use axum::response::{IntoResponse as _, Response};
 use controller_api::{
-    Client, EnvChange, Release, Role, SourceKind, check_variable_name, env_file, managed_variables,
-    references,
+    Client, EnvChange, Release, Role, SharedVariableUse, SourceKind, check_variable_name, env_file,
+    managed_variables, references, write_only,
 };
 use http::header::CONTENT_DISPOSITION;
 use kit_http::routing::{get, post};
@@ -36,6 +37,7 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/environment/import", post(import))
         .route("/apps/{app}/environment/edit", post(edit))
         .route("/apps/{app}/environment/deploy", post(deploy))
+        .merge(immediate::routes())
 }
 
 struct Row {
@@ -50,6 +52,10 @@ struct Row {
     is_managed: bool,
     /// Whether it gets its value from other variables.
     is_reference: bool,
+    /// Whether its stored value is or includes a write-only one.
+    is_write_only: bool,
+    /// The shared variable that it refers to.
+    shared: Option<String>,
     badge: Option<Badge>,
     notes: Vec<Note>,
 }
@@ -75,6 +81,8 @@ struct EnvironmentPage {
     /// `None` if it is unknown.
     jobs_up: Option<u32>,
     outdated: Option<Outdated>,
+    /// The variables that lack the current value of their shared variable.
+    stale: Vec<SharedVariableUse>,
 }
 
 impl EnvironmentPage {
@@ -118,6 +126,13 @@ impl EnvironmentPage {
         }
     }
 
+    fn stale_command(&self) -> Command {
+        let start = self.page.command("env set --shared");
+        self.stale
+            .iter()
+            .fold(start, |command, it| command.arg(format!("{}={}", it.name, it.shared)))
+    }
+
     fn command(&self) -> Command {
         let mut edits: Vec<_> = self
             .draft
@@ -157,14 +172,15 @@ fn id(release: &Release) -> String {
 
 async fn show(page: AppPage) -> View {
     let (api, app) = (&page.api, &page.app);
-    let (current, history, status, attached, source) = tokio::join!(
+    let (current, history, status, attached, source, uses) = tokio::join!(
         release::current(api, app),
         History::load(&page),
         api.app_status(&app.name),
         api.app_resources(&app.name),
-        api.app_source(&app.name)
+        api.app_source(&app.name),
+        api.shared_env_uses(&app.name)
     );
-    let (current, mut history, attached) = (current?, history?, attached?);
+    let (current, mut history, attached, uses) = (current?, history?, attached?, uses?);
     let posted = page.draft().or_else(|| Some(page.failure()?.fields.raw("draft")));
     let posted = posted.filter(|_| page.can_deploy());
     let draft =
@@ -219,12 +235,19 @@ async fn show(page: AppPage) -> View {
             is_edited: edit.is_some(),
             is_managed: managed.contains(&key.variable()),
             is_reference: references::template(&current, &key.variable()).is_some(),
+            is_write_only: key.value_in(&current).is_some_and(write_only::has_placeholder),
+            shared: uses
+                .iter()
+                .find(|it| key.process.is_empty() && it.name == key.name)
+                .map(|it| it.shared.clone()),
             badge,
             key,
         }
     };
     let rows = keys.into_iter().map(row).collect();
     let jobs_up = status.ok().map(|status| status.jobs.up);
+    let is_deploying = unapplied.as_ref().is_some_and(Entry::is_busy);
+    let stale = uses.into_iter().filter(|it| it.outdated && !is_deploying).collect();
     render(&EnvironmentPage {
         page,
         current,
@@ -235,6 +258,7 @@ async fn show(page: AppPage) -> View {
         unapplied,
         jobs_up,
         outdated,
+        stale,
     })
 }
 
