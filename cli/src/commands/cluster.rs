@@ -5,10 +5,12 @@ pub(crate) mod backup;
 mod blobs;
 mod doctor;
 mod egress;
+mod encryption;
 mod hold;
 mod key;
 mod log_sink;
 mod migrate_domain;
+mod wildcard;
 
 use kit_terminal::Table;
 
@@ -24,10 +26,14 @@ use crate::rc::Cluster;
     flynn cluster remove <cluster-name>\n\
     flynn cluster default [--json | <cluster-name>]\n\
     flynn cluster migrate-domain [-y] [--tls-cert <file> --tls-key <file> [--ca-cert <file>]] <domain>\n\
+    flynn cluster wildcard [--json | off]\n\
+    flynn cluster wildcard rfc2136 --server <host[:port]> --key-file <file>\n\
+    flynn cluster wildcard cloudflare --token-file <file>\n\
     flynn cluster hosts [--json]\n\
     flynn cluster doctor [--json]\n\
     flynn cluster hold [--json | release]\n\
     flynn cluster key [--json | rotate [--grace <duration>] | disable | enable]\n\
+    flynn cluster encryption [--json | enable [-d] | disable [-d] | rotate [-d]]\n\
     flynn cluster log-sink [--json | remove <id>]\n\
     flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url> [<prefix>]\n\
     flynn cluster egress [--json | allow <network> | remove <network>]\n\
@@ -64,6 +70,8 @@ enum Action {
     /// Each route below the old domain is copied to the new one, and the old domain keeps working. If the cluster
     /// has the domain already, this only updates ~/.flynnrc and git's configuration, which any user may do.
     MigrateDomain(migrate_domain::Args),
+    /// Show or set up one wildcard certificate for the default routes of all apps and previews
+    Wildcard(wildcard::Args),
     /// Show where code and images are stored, or move them between the database and an S3 bucket
     Blobs(blobs::Args),
     /// List the hosts with their state, version and reservations
@@ -77,6 +85,8 @@ enum Action {
     Hold(hold::Args),
     /// Show, rotate, disable or enable the cluster key
     Key(key::Args),
+    /// Show, enable, disable or rotate the encryption of secrets in the controller's database
+    Encryption(encryption::Args),
     /// List, add or remove syslog servers that get the log lines of all apps
     LogSink(log_sink::Args),
     /// List, allow or remove private networks that drains, alerts and metrics may be sent to
@@ -97,11 +107,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Add(args)) => add::run(args, context).await,
         Some(Action::Backup(args)) => backup::run(args, context).await,
         Some(Action::MigrateDomain(args)) => migrate_domain::run(args, context).await,
+        Some(Action::Wildcard(args)) => wildcard::run(args, context).await,
         Some(Action::Blobs(args)) => blobs::run(args, context).await,
         Some(Action::Hosts(args)) => doctor::hosts(args, context).await,
         Some(Action::Doctor(args)) => doctor::diagnose(args, context).await,
         Some(Action::Hold(args)) => hold::run(args, context).await,
         Some(Action::Key(args)) => key::run(args, context).await,
+        Some(Action::Encryption(args)) => encryption::run(args, context).await,
         Some(Action::LogSink(args)) => log_sink::run(args, context).await,
         Some(Action::Egress(args)) => egress::run(args, context).await,
         Some(Action::Remove { name }) => remove(&name, context),
