@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use compose_client::{Directory, Output, Project};
 use compose_file::ProjectPath;
-use controller_api::{Client, ComposeLink, ComposePlan, ComposeRequest, ComposeSource};
+use controller_api::{Client, ComposeLink, ComposePlan, ComposeRequest, ComposeSource, write_only};
 
 use super::{Push, ReceiveError, Target};
 use crate::source::Source;
@@ -103,7 +103,16 @@ async fn read(
             env.get(name).cloned()
         })
     });
-    Ok(reading.await.map_err(|error| ReceiveError::Project(error.to_string()))??)
+    let project = reading.await.map_err(|error| ReceiveError::Project(error.to_string()))??;
+    // The services would get the placeholder in their commands and files, and the value itself would become readable.
+    let mut used = project.source.variables.iter();
+    if let Some((name, _)) = used.find(|(_, value)| write_only::has_placeholder(value)) {
+        return Err(ReceiveError::Project(format!(
+            "a compose project cannot use the write-only variable {name}: unset it, then set it without \
+             --write-only, or set it on the service's app"
+        )));
+    }
+    Ok(project)
 }
 
 /// A path in the repository, relative to the project directory `base`.

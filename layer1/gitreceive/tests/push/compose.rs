@@ -89,6 +89,13 @@ async fn a_push_to_a_project_app_runs_compose_up_and_gets_its_result() {
         assert_eq!(work.git(&["ls-remote", &url]).await, "");
     };
 
+    let set_tag = |value: String| {
+        world.controller.state().releases.last_mut().unwrap()["env"]["TAG"] = json!(value);
+    };
+    set_tag(controller_api::write_only::placeholder(RUNNER));
+    rejected("cannot use the write-only variable TAG").await;
+    set_tag("1".to_owned());
+
     let refusal =
         |line: u32| json!({"service": "web", "file": "c.yaml", "line": line, "text": "no"});
     world.controller.state().projects.refusals = vec![refusal(1), refusal(2)];

@@ -81,6 +81,8 @@ async fn perform(
             super::check_env(&release)?;
             super::variable_names::check(change.tx(), &id, &release, &current).await?;
             controller_api::references::forget_overwritten(&mut release, &current);
+            crate::apps::variables::uses::forget_overwritten(change, &id, &release, &current)
+                .await?;
             promotion::avoid_taken_services(change, caller, app, &mut release).await?;
             super::create_in(change, caller, &id, release, author).await?
         }

@@ -124,7 +124,7 @@ pub(crate) async fn apply(
     Ok(warnings)
 }
 
-/// Ends the uses that a client has overwritten or unset by sending a whole release.
+/// Ends the uses that a client has overwritten or unset by sending a whole release, a build or a setup.
 pub(crate) async fn forget_overwritten(
     change: &Change<'_>,
     app: &AppId,

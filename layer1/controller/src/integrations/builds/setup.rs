@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::Path;
 use controller_api::{
     App, AppSetup, Build, BuildInput, DatabaseEngine, OperationKind, OperationRequest,
-    PROJECT_PATH, Role, Variable, check_variable_name, references,
+    PROJECT_PATH, ProcessEnvChange, Role, Variable, check_variable_name, references,
 };
 use kit_http::{ApiError, Json};
 use kit_ids::{AppId, OperationId};
@@ -21,6 +21,7 @@ use crate::apps::quotas;
 use crate::apps::releases::edit::Edit;
 use crate::apps::releases::{self, Author, description};
 use crate::apps::resources::operations;
+use crate::apps::variables::{uses, write_only};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -134,6 +135,11 @@ async fn set_variables(
         Some(old) => old != value,
         None => name != PROJECT_PATH || !value.is_empty(),
     });
+    // A write-only variable stays write-only.
+    let mut request = ProcessEnvChange { set: env, ..ProcessEnvChange::default() };
+    let concealed = write_only::conceal(change, app, &current, "", &mut request).await;
+    concealed.map_err(|error| at_field("env", error))?;
+    let env = request.set;
     if env.is_empty() || (build.is_some() && !current.artifacts.is_empty()) {
         description::note_names("variables", &Vars::new(), &env);
         return Ok(env);
@@ -150,6 +156,7 @@ async fn set_variables(
         let is_root = name == PROJECT_PATH && value.is_empty();
         variable.set(&mut edit.release, (!is_root).then_some(value));
     }
+    uses::forget_overwritten(change, &id, &edit.release, &edit.base).await?;
     releases::resolve_references(&mut edit.release)?;
     edit.deploy(change, caller, author).await.map_err(|error| at_field("env", error))?;
     Ok(Vars::new())

@@ -118,6 +118,19 @@ async fn a_write_only_value_follows_its_releases() {
 }
 
 #[tokio::test]
+async fn a_setup_keeps_a_variable_write_only_and_ends_its_sharing() {
+    let cluster = shop().await;
+    cluster.patch("/teams/default/env", r#"{"set": {"HOST": "shared"}}"#).await.ok();
+    change(&cluster, json!({"shared": {"HOST": "HOST"}})).await;
+    let setup = json!({"env": {"KEY": "SECRET-2", "HOST": "own"}});
+    cluster.post("/apps/shop/setup", &setup.to_string()).await.ok();
+    cluster.settle("shop").await;
+    assert!(!cluster.release("shop").await.to_string().contains("SECRET"));
+    assert_eq!(scheduled(&cluster).await["env"]["URL"], "https://SECRET-2@bank");
+    assert!(cluster.api().shared_env_uses("shop").await.unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn a_placeholder_is_valid_only_in_its_app() {
     let cluster = shop().await;
     let release = cluster.release("shop").await;
