@@ -5,7 +5,7 @@ mod browser;
 mod ci;
 mod entry;
 
-use controller_api::{InvitationAcceptance, Login, REASON_SSO_REQUIRED};
+use controller_api::{InvitationAcceptance, Login, REASON_SSO_REQUIRED, Role};
 
 use self::entry::Entry;
 use super::account::credentials::Credentials;
@@ -147,11 +147,14 @@ async fn is_claimed(link: &Link, args: &Args, controller: &Controller) -> Result
     if !args.browser && !browser::is_required(controller).await {
         return Ok(false);
     }
-    let is_reset = controller.inspect_invitation(&link.code).await?.invitation.role.is_none();
+    let details = controller.inspect_invitation(&link.code).await?;
+    let is_reset = details.invitation.role.is_none();
     if is_reset && args.browser {
         return Err(Error::msg("a reset link cannot be combined with --browser"));
     }
-    Ok(!is_reset)
+    // The link of `flynn-host restore-access` must work without the provider. The controller refuses other such links.
+    let may_restore = details.sets_password && details.invitation.role == Some(Role::ClusterAdmin);
+    Ok(args.browser || !(is_reset || may_restore))
 }
 
 /// Returns the key to store, and the name of its holder.
@@ -249,7 +252,8 @@ fn explain(error: Error, method: &Method, cluster: &Cluster) -> Error {
             .hint("update it with `flynn-host update`, or use `flynn cluster add` with its key");
     }
     if cause.api().and_then(|it| it.reason()) == Some(REASON_SSO_REQUIRED) {
-        return error.plain().hint("run `flynn login --browser`");
+        let link = if matches!(method, Method::Invitation(_)) { " 'LINK'" } else { "" };
+        return error.plain().hint(format!("run `flynn login --browser{link}`"));
     }
     if cause.is_connect() && cluster.tls_pin.is_empty() {
         return error.hint(match method {

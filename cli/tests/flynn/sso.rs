@@ -79,6 +79,14 @@ async fn single_sign_on_is_configured_required_and_used() {
     let words = format!("login {}/invite#{code}", demo.proxy.url);
     let output = approved(&demo, &provider, &user, &words).await;
     assert!(output.status == 0 && user.flynn("apps").await.out.contains("demo"), "{output:?}");
+
+    // The link of `flynn-host restore-access` for a new address needs no provider.
+    let link = demo.succeeds("user invite new@example.com --role cluster-admin").await.out;
+    let code = link.trim().split_once('#').unwrap().1;
+    let words = format!("login --password-stdin {}/invite#{code}", demo.proxy.url);
+    let new = TestUser::at(&demo.proxy.url, "");
+    let output = new.flynn_answering(&words, "a long enough password\n").await;
+    assert_eq!(output.status, 0, "{output:?}");
     demo.succeeds("sso unlink ada@example.com").await;
     demo.succeeds("sso disable -y").await;
     assert!(demo.json("sso --json").await.get("settings").is_none());

@@ -46,7 +46,9 @@ pub(crate) async fn lock(db: &impl Db) -> Result<StoredKeys> {
 
 pub(crate) async fn can_admin_log_in(db: &impl Db) -> Result<bool> {
     let sql = "SELECT FROM grants JOIN users ON users.id = user_id \
-         WHERE role = 'cluster-admin' AND password_hash IS NOT NULL LIMIT 1";
+         WHERE role = 'cluster-admin' AND (password_hash IS NOT NULL OR users.id IN ( \
+           SELECT i.user_id FROM sso_identities i JOIN sso_settings s ON s.settings ->> 'issuer' = i.issuer)) \
+         LIMIT 1";
     exists(db, sql, &[]).await
 }
 

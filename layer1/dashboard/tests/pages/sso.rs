@@ -111,6 +111,15 @@ async fn an_admin_configures_links_and_requires_single_sign_on() {
     assert_shows(&root.get("/cluster/sso").await, 200, "other-address");
     let login = site.stranger().get("/login").await;
     assert!(login.body.contains("single sign-on") && !login.body.contains("type=\"password\""));
+
+    // The link of `flynn-host restore-access` for a new address needs no provider.
+    let invitation = r#"{"email":"new@example.com","role":"cluster-admin"}"#;
+    let code = site.cluster.post("/invitations", invitation).await.field("code");
+    let mut new = site.stranger();
+    new.keep_cookies(&login).await;
+    assert_shows(&new.post("/invite", &[("code", &code)]).await, 200, "New password");
+    let accepted = new.post("/invite/accept", &[("code", &code), ("password", PASSWORD)]).await;
+    assert_eq!(accepted.status, 303, "{accepted:?}");
 }
 
 #[tokio::test]

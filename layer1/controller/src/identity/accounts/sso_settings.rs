@@ -81,7 +81,9 @@ pub(crate) async fn save(
 ) -> Result<SsoStatus> {
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(caller)).await?;
-    for mapping in &new.mappings {
+    let old = store::sso::settings(change.tx()).await?.unwrap_or_default();
+    // The mapping of a team that was deleted since must not block other changes, such as allowing passwords.
+    for mapping in new.mappings.iter().filter(|mapping| !old.mappings.contains(mapping)) {
         if let Some(team) = &mapping.team
             && !store::teams::is_present(change.tx(), team).await?
         {
@@ -96,7 +98,6 @@ pub(crate) async fn save(
     };
     let missing = "is required for a new issuer. It is empty for a public client";
     let secret = secret.ok_or_else(|| Error::field("client_secret", missing))?;
-    let old = store::sso::settings(change.tx()).await?.unwrap_or_default();
     if new.required && (old.issuer != new.issuer || old.client_id != new.client_id) {
         return Err(lockout(
             "set the issuer and the client ID without requiring single sign-on, and log in with them first",

@@ -71,6 +71,8 @@ async fn requiring_it_ends_passwords_but_not_recovery() {
         let session = holder(server, &accept(link.unwrap().code).await.unwrap());
         assert!(session.whoami().await.unwrap().cluster_admin);
     }
+    // A mapped team that no longer exists is no obstacle.
+    api.delete_team("shop").await.unwrap();
     api.set_sso(&world.settings).await.unwrap();
     anonymous.login(&password_login(&admin.email)).await.unwrap();
     world.stop().await;

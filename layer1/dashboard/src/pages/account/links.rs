@@ -104,9 +104,12 @@ async fn invitation_state(
     };
     let user = user.filter(|user| user.email == details.invitation.email);
     let is_required = login_methods(api).await.sso_required;
+    // The link of `flynn-host restore-access` must work without the provider. The controller refuses other such links.
+    let may_restore = details.sets_password
+        && details.invitation.role == Some(controller_api::Role::ClusterAdmin);
     match user {
         Some(user) if is_required || user.sso == Some(true) => State::Claim(details),
-        None if is_required => State::LoginFirst(details.invitation.email),
+        None if is_required && !may_restore => State::LoginFirst(details.invitation.email),
         Some(_) | None => State::Invitation(details),
     }
 }
