@@ -156,12 +156,13 @@ impl Claim {
     }
 
     /// Counts a preview's first certificate against the weekly budget, and returns false if that is used up. Other
-    /// apps and renewals are not counted, and a failed request is refunded.
+    /// apps and renewals are not counted, and a failed request is refunded. Replacing a wildcard is not a renewal.
     pub(crate) async fn charge(&self, change: Change<'_>, budget: u32) -> Result<bool> {
         let query = "SELECT 1 FROM managed_certificates AS managed JOIN routes ON routes.domain = managed.domain \
              JOIN apps ON parent_ref = 'controller/apps/' || apps.id::text \
              WHERE managed.domain = $1 AND budgeted_at IS NULL AND routes.deleted_at IS NULL AND path = '/' \
-               AND apps.meta ? $2::text LIMIT 1";
+               AND apps.meta ? $2::text AND (managed.certificate_id IS NULL OR managed.certificate_id IN ( \
+                 SELECT certificate_id FROM managed_certificates WHERE domain LIKE '*%')) LIMIT 1";
         if !exists(change.tx(), query, params! { self.domain, META_PREVIEW_OF }).await? {
             return Ok(true);
         }

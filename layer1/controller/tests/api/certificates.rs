@@ -123,6 +123,8 @@ async fn a_new_domain_gets_a_certificate_that_its_clients_accept() {
         }
     };
     tokio::time::timeout(DEADLINE, is_served).await.expect("the router has the certificate");
+    let dump = crate::encrypted_columns::dump(&setting.server);
+    assert!(!dump.contains("PRIVATE KEY") && !dump.contains("key_pkcs8"));
 
     // Requests by HTTP are redirected now.
     let client = kit_http::Client::builder(&format!("http://{DOMAIN}"))
@@ -247,6 +249,14 @@ async fn previews_have_a_weekly_budget_that_other_apps_do_not_use() {
          UPDATE managed_certificates SET due_at = now() WHERE domain = 'second.test'; NOTIFY events";
     server.sql(later).await;
     setting.until(&second, "issued", is_issued).await;
+
+    // Nor is the renewal of a certificate that is older than the budget.
+    let renewed = server.get(&first).await.json();
+    let uncounted = "UPDATE managed_certificates SET budgeted_at = NULL, due_at = now() \
+         WHERE domain = 'first.test'; NOTIFY events";
+    server.sql(uncounted).await;
+    let is_newer = |route: &Value| route["certificate"]["id"] != renewed["certificate"]["id"];
+    setting.until(&first, "renewed again", is_newer).await;
     assert_eq!(server.api().wildcard().await.unwrap().preview_certificates, 1);
     setting.stop().await;
 }
