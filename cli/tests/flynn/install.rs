@@ -266,6 +266,13 @@ async fn keys_are_exchanged_before_any_daemon_starts() {
     laptop.host(1, &format!("{MEMBER} version=1 has-wireguard=yes wireguard-key=k1"));
     let begun = "h1: its installation began with encryption";
     laptop.is_refused("--no-encryption h1 h2 h3", &[begun]).await;
+
+    // Only h1 was started, so it has no tunnel to the others yet.
+    let started = "version=1 has-wireguard=yes wireguard-key=k1 unreachable-10.0.0.2=timed~out";
+    laptop.host(1, &format!("{MEMBER} {started}"));
+    let output = laptop.install("h1 h2 h3").await;
+    let is_continued = laptop.changes().iter().any(|line| line.contains("|--wireguard-peers="));
+    assert!(is_continued, "{output:?}");
 }
 
 #[tokio::test]

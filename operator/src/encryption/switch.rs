@@ -35,6 +35,7 @@ pub(super) struct Host {
     pub(super) id: String,
     addr: SocketAddrV4,
     client: HostClient,
+    is_local: bool,
     pub(super) members: Vec<Ipv4Addr>,
     pub(super) has_discoverd: bool,
     pub(super) status: EncryptionStatus,
@@ -101,13 +102,17 @@ impl Switch {
         ))
     }
 
+    /// The local host goes last. Once it sends encrypted, a stateful firewall drops the unencrypted replies of the
+    /// other hosts, because it has not seen the requests.
     async fn step(
         &self,
         hosts: &[Host],
         from: EncryptionMode,
         to: EncryptionMode,
     ) -> anyhow::Result<()> {
-        for host in hosts.iter().filter(|host| host.status.mode == from) {
+        let mut behind: Vec<_> = hosts.iter().filter(|host| host.status.mode == from).collect();
+        behind.sort_by_key(|host| host.is_local);
+        for host in behind {
             let set = self.retry(async || Ok(host.client.set_encryption(to).await?)).await;
             set.map_err(|error| {
                 let error = error.context(format!("cannot change the mode of {} to {to}", host.id));
@@ -164,7 +169,7 @@ impl Switch {
             query(self.local.clone()).await.context("this host's daemon is not responding")?;
         let port = own.addr.port();
         let mut known: BTreeSet<_> = own.members.iter().chain(&self.more).copied().collect();
-        let mut found = BTreeMap::from([(*own.addr.ip(), Ok(own))]);
+        let mut found = BTreeMap::from([(*own.addr.ip(), Ok(Host { is_local: true, ..own }))]);
         loop {
             let new: Vec<_> = known.iter().copied().filter(|ip| !found.contains_key(ip)).collect();
             if new.is_empty() {
@@ -221,6 +226,7 @@ pub(super) async fn query(client: HostClient) -> anyhow::Result<Host> {
         members: health?.members.into_iter().filter(|ip| ip != addr.ip()).collect(),
         has_discoverd: host.discoverd.is_some_and(|discoverd| !discoverd.url.is_empty()),
         client,
+        is_local: false,
         status,
     })
 }

@@ -48,6 +48,10 @@ impl World {
         if self.is_behind_nat && host != 0 && self.modes[0] < Sending {
             return None;
         }
+        // A stateful firewall drops an unencrypted reply to an encrypted request.
+        if self.modes[0] >= Sending && self.modes[host] < Sending {
+            return None;
+        }
         if method == Method::PUT {
             self.changes_left = self.changes_left.checked_sub(1)?;
             self.set(host, serde_json::from_slice::<EncryptionChange>(body).unwrap().mode);

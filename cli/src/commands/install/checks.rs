@@ -79,8 +79,11 @@ pub(super) async fn check<'a>(
         match_earlier_run(&mut hosts, &mut problems);
     }
     let warning = wireguard::check(&hosts, args, &mut problems);
-    // With public addresses, the hosts may reach each other only once they have keys.
-    if args.public_ips.is_empty() {
+    // With public addresses, the hosts may reach each other only once they have keys. A host that an interrupted run
+    // has started with keys cannot reach those that it has not started.
+    let has_keys =
+        hosts.iter().any(|it| it.facts.has("has-state") && it.facts.has("wireguard-key"));
+    if args.public_ips.is_empty() && !has_keys {
         probe(&hosts, &mut problems, context).await?;
     }
     let version =
