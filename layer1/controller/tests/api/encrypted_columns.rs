@@ -6,15 +6,17 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use controller::MasterKey;
 use controller_api::{Release, ReleaseFile, files};
-use fixture::{On, PASSWORD, Server, Worker, eventually, master_key, switch_encryption};
+use fixture::{On, PASSWORD, Server, Worker, eventually, master_key, serve, switch_encryption};
 use kit_envelope::DataKey;
 use kit_envelope::json::{self, Secret};
+use kit_tasks::Tasks;
 use serde_json::{Value, json};
 
 use crate::resources::count;
 
-/// Stores secrets of many kinds in a new app. Returns their markers, and the paths that return them.
-async fn plant(server: &Server, name: &str) -> (Vec<String>, Vec<String>) {
+/// Stores secrets of many kinds in a new app. Returns their markers, and the paths that return them. `receiver` is the
+/// address of a server on loopback.
+async fn plant(server: &Server, name: &str, receiver: &str) -> (Vec<String>, Vec<String>) {
     let mut markers = Vec::new();
     let mut mark = |kind: &str| {
         let marker = format!("PLANTED-{name}-{kind}");
@@ -39,14 +41,28 @@ async fn plant(server: &Server, name: &str) -> (Vec<String>, Vec<String>) {
         json!({"uuid": id, "app": app, "release": release, "state": "down", "args": [mark("job")]});
     server.put(&at("jobs/x"), &job.to_string()).await.ok();
 
-    let provider = json!({"name": name, "url": format!("http://{name}.discoverd/databases")});
-    post("/providers", provider).await;
+    let url = format!("http://{receiver}/databases?key={}", mark("provider"));
+    post("/providers", json!({"name": name, "url": url})).await;
+    let twin = server.post("/providers", &json!({"name": "twin", "url": url}).to_string()).await;
+    assert!(twin.status == 409 && twin.body.contains("with this url"), "{twin:?}");
     let resource =
         json!({"external_id": "a", "env": {"PGPASSWORD": mark("resource")}, "apps": [app]});
     server.put(&format!("/providers/{name}/resources/{id}"), &resource.to_string()).await.ok();
     post(&at("preview-env"), json!({"A": mark("preview")})).await;
     let schedule = json!({"schedule": "@yearly", "command": mark("command"), "paused": true});
     post(&at("schedules"), schedule).await;
+    post(&at("runs"), json!({"release": release, "args": ["echo", mark("run")]})).await;
+
+    let url = format!("https://{receiver}/{}", mark("drain"));
+    let drain = json!({"url": url, "format": "loki", "headers": {"key": mark("header")}});
+    post(&at("drains"), drain).await;
+    let url = format!("http://{receiver}/{}", mark("channel"));
+    post(&at("alert-channels"), json!({"url": url})).await;
+    // The cluster has only one metrics push, so its marker is the same each time.
+    let (url, key) = (format!("http://{receiver}/v1/metrics"), "PLANTED-metrics-push");
+    let push = json!({"url": url, "headers": {"api-key": key}, "interval_seconds": 600});
+    server.put("/metrics/push", &push.to_string()).await.ok();
+    markers.push(key.to_owned());
 
     let now = kit_clock::Wall::from_epoch(std::time::UNIX_EPOCH.elapsed().unwrap());
     let validity = kit_tls::Validity::starting(now, std::time::Duration::from_secs(3600));
@@ -66,7 +82,7 @@ async fn plant(server: &Server, name: &str) -> (Vec<String>, Vec<String>) {
     (markers, [paths.to_vec(), vec!["/ssh/host-key".to_owned()]].concat())
 }
 
-fn dump(server: &Server) -> String {
+pub(crate) fn dump(server: &Server) -> String {
     let mut command = Command::new(kit_pg::test_server::programs().join("pg_dump"));
     let output = command.args(["--data-only", server.database.url()]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -93,14 +109,16 @@ async fn read_all(server: &Server, paths: &[String]) -> Vec<Value> {
 
 #[tokio::test]
 async fn no_secret_is_in_a_dump_until_encryption_is_disabled() {
-    let server = Server::start().await;
+    let (server, tasks) = (Server::start().await, Tasks::root("receiver"));
+    let receiver = serve(&tasks, axum::Router::new()).await.to_string();
+    server.sql("INSERT INTO egress_networks (network) VALUES ('127.0.0.1/32')").await;
     server.turn_encryption_off().await;
-    let (old_markers, old_paths) = plant(&server, "before").await;
+    let (old_markers, old_paths) = plant(&server, "before", &receiver).await;
     let old = read_all(&server, &old_paths).await;
     let events = count(&server, "events").await;
     switch_encryption(&server.database, Some(master_key())).await;
     assert_eq!(count(&server, "events").await, events);
-    let (new_markers, new_paths) = plant(&server, "after").await;
+    let (new_markers, new_paths) = plant(&server, "after", &receiver).await;
     let new = read_all(&server, &new_paths).await;
     let markers = [old_markers, new_markers, vec!["PRIVATE KEY".to_owned()]].concat();
     let encrypted = dump(&server);
@@ -121,6 +139,7 @@ async fn no_secret_is_in_a_dump_until_encryption_is_disabled() {
     assert!(!plain.contains("$flynn-encrypted$") && !plain.contains("\"$encrypted\""));
     assert_eq!(read_all(&server, &new_paths).await, new);
     server.stop().await;
+    tasks.shutdown(std::time::Duration::ZERO).await;
 }
 
 #[tokio::test]

@@ -17,7 +17,6 @@ const READABLE_EVENTS: &[&str] = &[
     "cluster_backup",
     "deployment",
     "job",
-    "provider",
     "release_deletion",
     "scale",
     "scale_request",
@@ -31,6 +30,7 @@ pub(crate) const RELEASE_PROCESSES: Column =
     Column::new("releases", "processes", Json(InEach(&["env", "args", "cmd", "entrypoint"])));
 pub(crate) const RESOURCE_ENV: Column =
     Column::new("resources", "env", Json(AllBut(&["PGDATABASE", "FLYNN_*"])));
+pub(crate) const PROVIDER_URL: Column = Column::new("providers", "url", Text);
 pub(crate) const PROVISION_CONFIG: Column =
     Column::new("resource_orders", "config", Json(AllBut(&["restore"])));
 pub(crate) const OPERATION_PROGRESS: Column =
@@ -86,6 +86,7 @@ pub(super) const ALL: &[Column] = &[
     RELEASE_META,
     RELEASE_PROCESSES,
     RESOURCE_ENV,
+    PROVIDER_URL,
     PROVISION_CONFIG,
     OPERATION_PROGRESS,
     JOB_ARGS,

@@ -38,7 +38,6 @@ const NOT_SECRET: &str = "
     managed_certificates challenge
     operations request principal report
     previews request
-    providers url
     scale_requests old_processes new_processes old_tags new_tags
     setup_link digest
     ssh_keys key

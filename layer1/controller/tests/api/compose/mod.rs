@@ -64,6 +64,7 @@ async fn up_changes_only_what_differs_and_rollback_returns() {
     assert_eq!((world.builder.built().len(), world.host.jobs().len()), (3, 2));
     assert_eq!(changes(&world.plan(&up(SHOP)).await), "");
 
+    assert!(!crate::encrypted_columns::dump(&world).contains("hunter2"));
     world.turn_encryption_off().await;
     for table in ["compose_operations", "audit_entries"] {
         assert_eq!(world.count(&format!("{table} AS t WHERE t::text LIKE '%hunter2%'")).await, 0);

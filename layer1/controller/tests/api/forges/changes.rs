@@ -44,6 +44,7 @@ async fn a_new_token_takes_over_the_deploy_key() {
     let replace = async |token| it.admin.put(FORGE, &json!({"token": token}).to_string()).await;
     assert_refused(&replace(WEAK_TOKEN).await, 409, "The token was not replaced");
     assert_eq!(owners(), [TOKEN]);
+    assert!(!crate::encrypted_columns::dump(&it.server).contains(TOKEN));
     it.server.turn_encryption_off().await;
     assert_eq!(it.texts("SELECT settings ->> 'token' FROM forge_links").await, [TOKEN]);
     assert_eq!((replace(NEW_TOKEN).await.status, owners()), (200, vec![json!(NEW_TOKEN)]));

@@ -219,6 +219,8 @@ async fn turning_drills_off_resolves_their_alert() {
     test.api.run_backup_drill().await.unwrap();
     test.finish_run("backup-drill", 1).await;
     assert!(test.api.backup_schedule().await.unwrap().drill_error().is_some());
+    let dump = crate::encrypted_columns::dump(&test.server);
+    assert!(!dump.contains(SECRET) && !dump.contains("AGE-SECRET-KEY"));
     update.settings.drill = false;
     assert_eq!(test.api.set_backup_schedule(&update).await.unwrap().drill_error(), None);
     test.stop().await;
