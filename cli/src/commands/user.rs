@@ -90,7 +90,7 @@ enum Action {
     },
     /// List your other sessions, tokens, SSH keys and invitations
     Credentials {
-        /// Revoke all of them
+        /// Revoke all of them, and delete the trust rules that you have created
         #[arg(long)]
         revoke: bool,
         /// Print JSON

@@ -36,6 +36,7 @@ pub(crate) async fn revoke(
     }
     store::ssh_keys::delete_of_user(&change, user).await?;
     store::invitations::delete_issued_by(&change, user).await?;
+    store::trust_rules::delete_of_user(&change, user).await?;
     change.commit().await?;
     Ok(Json(revoked))
 }

@@ -28,6 +28,9 @@ async fn a_matching_job_gets_a_short_lived_token_for_one_app() {
     let broad = NewTrustRule { subject: "repo:*".to_owned(), ..rule.clone() };
     assert_refused(admin.create_trust_rule("shop", &broad).await, "after the repository");
     admin.create_trust_rule("shop", &rule).await.unwrap();
+    admin.revoke_other_credentials().await.unwrap();
+    assert!(admin.trust_rules("shop").await.unwrap().is_empty());
+    admin.create_trust_rule("shop", &rule).await.unwrap();
     assert_refused(admin.create_trust_rule("shop", &rule).await, "already exists");
 
     let exchange = async |app: &str, token: String| {
