@@ -234,10 +234,10 @@ pub use trust::{NewTrustRule, TokenExchange, TrustRule};
 pub use variable_name::check_variable_name;
 pub use variables::Variable;
 pub use volume::{OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
+pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 pub use wildcard::{
     DNS_CLOUDFLARE, DNS_HOOK, DNS_RFC2136, DnsProviderSettings, WildcardCertificate, WildcardStatus,
 };
-pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 
 pub use access::Role;
 pub use appliance_api::provider::{
