@@ -51,9 +51,12 @@ function filter() {
   document.getElementById("no-match")?.toggleAttribute("hidden", hasMatch(document));
 }
 
-/** @param {Record<string, string>} values */
-function openEditor(values) {
-  const dialog = document.querySelector("#add-variable + dialog");
+/**
+ * @param {Record<string, string>} values
+ * @param {string} selector
+ */
+function openEditor(values, selector = "#add-variable + dialog") {
+  const dialog = document.querySelector(selector);
   if (!(dialog instanceof HTMLDialogElement)) return;
   for (const name of ["name", "process", "value"]) {
     const field = /** @type {HTMLInputElement} */ (dialog.querySelector(`[name="${name}"]`));
@@ -67,6 +70,9 @@ document.addEventListener("click", async ({ target }) => {
   if (!(target instanceof HTMLElement)) return;
   if (target.matches("#add-variable > button")) return openEditor({});
   const row = target.closest("[data-key]");
+  if (row instanceof HTMLElement && target.matches("[data-replace-value]")) {
+    return openEditor(Object.fromEntries(new URLSearchParams(row.dataset.key)), "#immediate dialog");
+  }
   if (!(row instanceof HTMLElement) || !target.matches("[data-reveal], [data-copy-value], [data-edit]")) return;
   if (target.matches("[data-reveal]") && row.querySelector("[data-keep]")) return show(row);
   try {

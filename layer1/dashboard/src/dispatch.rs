@@ -171,6 +171,8 @@ struct ErrorPage<'a> {
     is_outage: bool,
     /// Whether the page reloads itself until the outage ends.
     retries: bool,
+    /// Whether a single sign-on has failed.
+    is_login: bool,
 }
 
 fn error_response(request: &Parts, error: &Error) -> Response {
@@ -181,7 +183,9 @@ fn error_response(request: &Parts, error: &Error) -> Response {
         );
     }
     let is_outage = error.status() == StatusCode::SERVICE_UNAVAILABLE;
-    let page = ErrorPage { error, is_outage, retries: is_outage && request.method == Method::GET };
+    let retries = is_outage && request.method == Method::GET;
+    let is_login = request.uri.path().starts_with("/login/sso");
+    let page = ErrorPage { error, is_outage, retries, is_login };
     let (status, retry) = (error.status(), error.retry_after());
     match page.render() {
         Ok(html) if is_navigation(&request.headers) => (status, retry, Html(html)).into_response(),

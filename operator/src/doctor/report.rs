@@ -183,6 +183,8 @@ pub(crate) struct Platform {
     pub(crate) failing_receivers: Vec<FailingReceiver>,
     pub(crate) plain_http_clients: Vec<controller_api::PlainHttpClient>,
     pub(crate) is_held: bool,
+    /// The encryption of secrets; None when the controller did not report it.
+    pub(crate) secrets: Option<controller_api::EncryptionStatus>,
     /// The current names of renamed apps, by former name.
     pub(crate) renamed: BTreeMap<String, String>,
     /// The teams of apps, by app name.

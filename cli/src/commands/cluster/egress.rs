@@ -18,6 +18,8 @@ pub(super) struct Args {
 enum Action {
     /// Allow a private network for all apps
     ///
+    /// Drains, alerts, metrics, identity providers and name servers may then use its addresses.
+    ///
     /// The cluster's hosts, its job network and link-local addresses stay closed.
     Allow {
         /// A network such as 10.1.0.0/16, or one address

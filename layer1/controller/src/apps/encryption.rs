@@ -23,6 +23,7 @@ pub(crate) async fn get(controller: Controller) -> Result<Json<EncryptionStatus>
         State::On => EncryptionState::On,
         State::Decrypting => EncryptionState::Decrypting,
     };
+    // `flynn-host doctor` relies on at most one warning per host, plus one per key that the controller lacks.
     let mut warnings = warnings(&controller, &status.master_key_ids).await;
     warnings.extend(status.missing_master_key_ids.iter().map(|id| {
         format!(

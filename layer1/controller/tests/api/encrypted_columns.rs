@@ -164,6 +164,7 @@ async fn a_missing_or_wrong_master_key_fails_only_requests_with_secrets() {
         server = server.restart().await;
         for answer in [server.get(&path).await, server.post("/releases", &release).await] {
             assert!(answer.status == 503 && answer.body.contains("master key"), "{answer:?}");
+            assert!(!answer.body.contains("data key"), "{answer:?}");
         }
         assert_eq!(server.get("/apps/shop").await.status, 200);
     }

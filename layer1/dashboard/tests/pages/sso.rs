@@ -52,6 +52,7 @@ async fn only_the_browser_that_began_a_login_finishes_it() {
     assert_shows(&other.get(&callback).await, 403, "another browser");
     let refused = other.get("/login/sso/callback?error=access_denied%3Cb%3E").await;
     assert_shows(&refused, 403, "refused the login: access_denied&#60;b");
+    assert_shows(&refused, 403, "Go to the login page");
 
     let page = ada.get(&callback).await;
     assert_eq!((page.status, page.location.as_str()), (303, "/"), "{page:?}");

@@ -165,6 +165,11 @@ async fn write_only_and_shared_variables_are_set_and_never_shown() {
         site.cluster.settle("shop").await;
         let page = browser.get(path).await.body;
         assert!(page.contains(shown) && !page.contains("SECRET"), "{action}: {page}");
+        assert_eq!(
+            page.matches("data-replace-value").count(),
+            usize::from(path == app),
+            "{action}"
+        );
         let is_outdated = browser.get(app).await.body.contains("Shared variables are outdated");
         assert_eq!(is_outdated, shown.ends_with("/deploy"), "{action}");
     }

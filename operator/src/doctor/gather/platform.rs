@@ -163,6 +163,7 @@ struct ControllerResponse {
     receivers: Vec<FailingReceiver>,
     plain_http_clients: Vec<controller_api::PlainHttpClient>,
     is_held: bool,
+    secrets: Option<controller_api::EncryptionStatus>,
 }
 
 /// Queries one controller; the error is why it is unreachable.
@@ -176,12 +177,13 @@ async fn query_controller(
     let client = builder.build().map_err(|error| with_causes(&error))?;
     let controller = controller_api::Client::from_http(client.clone());
     controller.ping().await.map_err(|error| with_causes(&error))?;
-    let (seen, formations, jobs, routes, apps) = tokio::join!(
+    let (seen, formations, jobs, routes, apps, secrets) = tokio::join!(
         status(&client),
         controller.active_formations(),
         controller.active_jobs(),
         controller.routes(),
         controller.apps(),
+        controller.encryption(),
     );
     let (formations, apps) = (formations.ok(), apps.unwrap_or_default());
     let desired = desired(formations.as_deref().unwrap_or_default());
@@ -194,6 +196,7 @@ async fn query_controller(
         receivers: receivers::observe(&controller, &apps).await,
         plain_http_clients: controller.plain_http_clients().await.unwrap_or_default(),
         is_held: controller.hold().await.is_ok_and(|hold| hold.held),
+        secrets: secrets.ok(),
         jobs: jobs.unwrap_or_default(),
         routes: routes.unwrap_or_default(),
         apps,
@@ -212,8 +215,10 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
         databases,
         receivers,
         plain_http_clients,
+        secrets,
         ..
     } = response;
+    report.platform.secrets = secrets;
     report.platform.failing_receivers = receivers;
     report.platform.plain_http_clients = plain_http_clients;
     report.platform.app_databases = databases;

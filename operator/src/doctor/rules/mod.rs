@@ -13,6 +13,7 @@ mod hold;
 mod hosts;
 mod jobs;
 mod machines;
+mod master_keys;
 mod network;
 mod plain_http;
 mod platform;
@@ -30,7 +31,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 16] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 17] = [
         hold::findings,
         hosts::findings,
         machines::findings,
@@ -38,6 +39,7 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         encryption::findings,
         teams::findings,
         discovery::findings,
+        master_keys::findings,
         platform::findings,
         databases::findings,
         floating_ip::findings,

@@ -38,7 +38,9 @@ async fn exchange(controller: &Controller, request: &TokenExchange) -> Result<Js
              the subject {subject:?}"
         )));
     };
-    let expected = Expected { issuer: &rule.issuer, ca: ca.as_deref(), audience: &rule.audience };
+    // The rule's issuer may differ from the token's by a trailing slash.
+    let issuer = token::text(&claims, "iss").unwrap_or(&rule.issuer);
+    let expected = Expected { issuer, ca: ca.as_deref(), audience: &rule.audience };
     let claims = token::verify(controller, &request.token, &expected).await?;
     matching.retain(|other| other.ca == *ca);
     for name in ["iss", "sub", "jti", "sha", "run_id", "job_id"] {
@@ -55,11 +57,15 @@ async fn rules(controller: &Controller, app: &str) -> Result<Vec<Stored>> {
     }
 }
 
+fn without_slash(issuer: &str) -> &str {
+    issuer.strip_suffix('/').unwrap_or(issuer)
+}
+
 fn matches(rule: &TrustRule, claims: &Claims) -> bool {
     let has = |name: &str, pattern: &str| {
         token::values(claims.get(name)).iter().any(|value| claim_matches(pattern, value))
     };
-    token::text(claims, "iss") == Some(rule.issuer.as_str())
+    token::text(claims, "iss").map(without_slash) == Some(without_slash(&rule.issuer))
         && token::values(claims.get("aud")).contains(&rule.audience)
         && has("sub", &rule.subject)
         && rule.claims.iter().all(|(name, pattern)| has(name, pattern))

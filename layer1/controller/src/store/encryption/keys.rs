@@ -61,7 +61,7 @@ pub(crate) fn load(stored: &[WrappedKey], offered: &[MasterKey]) -> Result<()> {
         let master = offered.or_else(|| master_key(master_key_id).ok());
         match master.and_then(|master| Some((master.unwrap_key(wrapped).ok()?, master))) {
             Some((key, master)) => remember(&master, &key),
-            None => result = Err(unavailable("master", master_key_id)),
+            None => result = Err(unavailable(Some(master_key_id.as_str()))),
         }
     }
     result
@@ -73,17 +73,18 @@ pub(super) fn remember(master: &MasterKey, key: &DataKey) {
 }
 
 pub(super) fn master_key(id: &str) -> Result<MasterKey> {
-    MASTER_KEYS.lock().get(id).cloned().ok_or_else(|| unavailable("master", id))
+    MASTER_KEYS.lock().get(id).cloned().ok_or_else(|| unavailable(Some(id)))
 }
 
 pub(super) fn data_key(id: &str) -> Result<DataKey> {
-    DATA_KEYS.lock().get(id).cloned().ok_or_else(|| unavailable("data", id))
+    DATA_KEYS.lock().get(id).cloned().ok_or_else(|| unavailable(None))
 }
 
-fn unavailable(kind: &str, id: &str) -> Error {
+fn unavailable(master_key_id: Option<&str>) -> Error {
+    let id = master_key_id.map(|id| format!(" {id}")).unwrap_or_default();
     let text = format!(
-        "the cluster's secrets are encrypted, and the controller does not have the {kind} key {id}: \
-         start a host that has the master key, or run `flynn-host master-keys import FILE`"
+        "the cluster's secrets are encrypted, and the controller does not have the master key{id}: \
+         start a host that has it, or run `flynn-host master-keys import FILE`"
     );
     ApiError::service_unavailable(text).into()
 }

@@ -37,6 +37,24 @@ fn healthy_cluster_has_no_findings() {
     assert_eq!(diagnose(&five), []);
 }
 
+#[test]
+fn master_key_is_missing_only_if_all_hosts_and_the_controller_lack_it() {
+    for (hosts, warnings, is_missing) in
+        [(3, 0, false), (3, 1, false), (3, 3, false), (3, 4, true), (1, 1, false), (1, 2, true)]
+    {
+        let mut report = healthy(hosts);
+        report.platform.secrets = Some(controller_api::EncryptionStatus {
+            state: controller_api::EncryptionState::On,
+            disabled: false,
+            master_keys: vec!["3f9c".to_owned()],
+            warnings: vec![String::new(); warnings],
+        });
+        let found = diagnose(&report).first().map(|finding| (finding.code, finding.severity));
+        let expected = is_missing.then_some(("master-key-missing", Severity::Critical));
+        assert_eq!(found, expected, "{hosts} hosts, {warnings} warnings");
+    }
+}
+
 proptest! {
     /// No report makes a rule panic; every finding has a reason and a command, and the worst comes first.
     #[test]
