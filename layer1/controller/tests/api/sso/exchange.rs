@@ -65,8 +65,8 @@ async fn a_matching_job_gets_a_short_lived_token_for_one_app() {
     assert_refused(ci.trust_rules("shop").await, "requires the role admin");
     assert!(server.get("/audit").await.body.contains(SUBJECT));
 
-    let slashed = NewTrustRule { issuer: format!("{}/", provider.issuer), ..rule.clone() };
-    admin.create_trust_rule("blog", &slashed).await.unwrap();
+    let issuer = provider.issuer.strip_suffix('/').unwrap().to_owned();
+    admin.create_trust_rule("blog", &NewTrustRule { issuer, ..rule.clone() }).await.unwrap();
     exchange("blog", provider.sign(&job)).await.unwrap();
 
     server.sql("UPDATE grants SET role = 'deployer'").await;
