@@ -111,7 +111,10 @@ async fn a_ci_job_logs_in_with_its_own_token() {
     check_error(&job.flynn(LOGIN).await, "id-token: write");
     let from_stdin = format!("{LOGIN} --oidc-token-file -");
     check_error(&job.flynn_answering(&from_stdin, &of_fork).await, "no trust rule");
-    let done = ["2| Logged in to cluster \"default\" as deployer on app demo."];
+    let done = [
+        "2| Logged in to cluster \"default\" as deployer on app demo.",
+        "2| To push to an app, run in its repository: flynn -a APP remote add",
+    ];
     TestUser::check(&job.flynn_answering(&from_stdin, &token).await, 0, &done);
     job.environment.variables = [("FLYNN_OIDC_TOKEN".to_owned(), token.clone())].into();
     TestUser::check(&job.flynn(LOGIN).await, 0, &done);

@@ -49,7 +49,9 @@ async fn plant(server: &Server, name: &str, receiver: &str) -> (Vec<String>, Vec
         json!({"external_id": "a", "env": {"PGPASSWORD": mark("resource")}, "apps": [app]});
     server.put(&format!("/providers/{name}/resources/{id}"), &resource.to_string()).await.ok();
     post(&at("preview-env"), json!({"A": mark("preview")})).await;
-    let schedule = json!({"schedule": "@yearly", "command": mark("command"), "paused": true});
+    // The audit log records the program's name, but not its arguments.
+    let command = format!("echo {}", mark("command"));
+    let schedule = json!({"schedule": "@yearly", "command": command, "paused": true});
     post(&at("schedules"), schedule).await;
     post(&at("runs"), json!({"release": release, "args": ["echo", mark("run")]})).await;
 

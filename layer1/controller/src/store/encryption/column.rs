@@ -122,7 +122,9 @@ impl Column {
         let Some(stored) = row.try_get::<_, Option<Value>>(self.name)? else { return Ok(None) };
         let Some(ciphertext) = json::ciphertext(&stored) else { return Ok(Some(stored)) };
         let plain = json::decrypt(&data_key(&ciphertext.key_id)?, &self.context(), stored);
-        plain.map(Some).map_err(|_| self.damaged())
+        let mut plain = plain.map_err(|_| self.damaged())?;
+        order_like_jsonb(&mut plain);
+        Ok(Some(plain))
     }
 
     pub(crate) fn text(&self, row: &Row) -> Result<String> {
@@ -164,6 +166,18 @@ fn is_empty(value: &Value) -> bool {
     value.is_null()
         || value.as_object().is_some_and(|members| members.is_empty())
         || value.as_array().is_some_and(Vec::is_empty)
+}
+
+/// Gives keys the order of jsonb, shortest first, so that responses are the same with and without encryption.
+fn order_like_jsonb(value: &mut Value) {
+    if let Value::Object(members) = value {
+        let mut sorted = Vec::from_iter(std::mem::take(members));
+        sorted.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
+        members.extend(sorted);
+        members.values_mut().for_each(order_like_jsonb);
+    } else if let Value::Array(items) = value {
+        items.iter_mut().for_each(order_like_jsonb);
+    }
 }
 
 fn has_nul(value: &Value) -> bool {

@@ -511,7 +511,7 @@ fn cluster() -> Vec<Case> {
         case("GET /metrics/hosts/history", ClusterAdmin),
         case("GET /metrics/push", ClusterAdmin),
         // An accepted receiver would be contacted.
-        case("PUT /metrics/push", ClusterAdmin).body(r#"{"url": "SECRET"}"#).status(400),
+        case("PUT /metrics/push", ClusterAdmin).body(r#"{"url": "SECRET-new"}"#).status(400),
         case("DELETE /metrics/push", ClusterAdmin).status(404),
         case("GET /ca-cert", Nothing),
         case("GET /ping", Nothing),
@@ -520,7 +520,7 @@ fn cluster() -> Vec<Case> {
         case("GET /domain", Anybody),
         case("GET /domain/wildcard", ClusterAdmin),
         case("PUT /domain/wildcard", ClusterAdmin)
-            .body(r#"{"provider": "none", "credentials": "SECRET"}"#)
+            .body(r#"{"provider": "none", "credentials": "SECRET-new"}"#)
             .status(400),
         case("DELETE /domain/wildcard", ClusterAdmin).status(404),
         case("PUT /domain", ClusterAdmin)

@@ -227,7 +227,7 @@ impl<'a> Checks<'a> {
             forbidden.extend(self.world.admin_secrets.iter().cloned());
         }
         if caller.role == Some(Role::Viewer) {
-            forbidden.push("SECRET".to_owned());
+            forbidden.push("SECRET-".to_owned());
         }
         for objects in &caller.hidden {
             forbidden.push(format!("SECRET-{}", objects["app"]));
