@@ -193,6 +193,13 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn queries_are_not_compiled() {
+        let database = TestDatabase::create().await;
+        let client = database.pool().client().await.unwrap();
+        assert_eq!(client.query_one("SHOW jit", &[]).await.unwrap().get::<_, &str>(0), "off");
+    }
+
+    #[tokio::test]
     async fn prepared_statements_are_limited() {
         let database = TestDatabase::create().await;
         let pool = Pool::new(database.settings(), 1).unwrap();

@@ -70,10 +70,11 @@ impl Settings {
     }
 
     fn new(mut config: tokio_postgres::Config) -> Self {
-        let timeout = format!("-c statement_timeout={}", STATEMENT_TIMEOUT.as_millis());
+        // Compiling a query with many subqueries takes seconds, where running it takes milliseconds.
+        let ours = format!("-c jit=off -c statement_timeout={}", STATEMENT_TIMEOUT.as_millis());
         let options = match config.get_options() {
-            Some(own) => format!("{own} {timeout}"),
-            None => timeout,
+            Some(own) => format!("{own} {ours}"),
+            None => ours,
         };
         config
             .options(options)
