@@ -34,7 +34,8 @@ pub(super) async fn start(tasks: &Tasks, bind: Arc<Bind>, account: Arc<Mutex<Acc
         };
         (StatusCode::from_u16(status).unwrap(), body.to_string())
     };
-    let address = crate::support::serve(tasks, axum::Router::new().fallback(handle)).await;
+    let router = axum::Router::new().route("/{*path}", axum::routing::any(handle));
+    let address = crate::support::serve(tasks, router).await;
     format!("http://{address}/client/v4")
 }
 
