@@ -13,6 +13,9 @@ use crate::{forwarding, link};
 
 /// Seconds between packets that keep the mappings of NAT and firewalls open.
 const KEEPALIVE: u32 = 25;
+/// Nothing uses this address. On a device without one, even a loose `rp_filter` acts like a strict one, and drops
+/// what a peer sends before this host routes its responses into the tunnel.
+const PLACEHOLDER_ADDRESS: &str = "127.11.15.1/32";
 const TRIAL_DEVICE: &str = "flynnwgtrial";
 
 /// Fails unless this machine can have a device.
@@ -88,6 +91,8 @@ pub(crate) async fn ensure(
         let _ = writeln!(text, "Endpoint = {endpoint}\nPersistentKeepalive = {KEEPALIVE}");
     }
     run(Command::new("wg").args(["syncconf", name, "/dev/stdin"]), &text).await?;
+    let args = ["address", "replace", PLACEHOLDER_ADDRESS, "dev", name, "scope", "host"];
+    run(Command::new("ip").args(args), "").await?;
     let args = ["link", "set", "dev", name, "mtu", &tunnel.mtu.to_string(), "up"];
     run(Command::new("ip").args(args), "").await?;
     Ok(())
