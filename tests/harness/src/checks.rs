@@ -18,7 +18,7 @@ use serde::Deserialize;
 use self::tree::Tree;
 
 /// Crates without input, output, clock and randomness.
-const PURE: [&str; 15] = [
+const PURE: [&str; 16] = [
     "access",
     "alerting",
     "compose-file",
@@ -33,6 +33,7 @@ const PURE: [&str; 15] = [
     "rollout",
     "series",
     "sirenia",
+    "autoscaler",
     "timetable",
 ];
 

@@ -1,0 +1,1 @@
+//! Decisions about scale: autoscaling, sleeping and waking.
