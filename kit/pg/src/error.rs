@@ -1,7 +1,22 @@
 //! Database errors, grouped by what the caller can do.
 
+use std::time::Instant;
+
 use deadpool_postgres::PoolError;
+use parking_lot::Mutex;
 use tokio_postgres::error::SqlState;
+
+/// When a server last reported that it is unavailable. An error does not identify its connection or its pool.
+static LAST_UNAVAILABLE: Mutex<Option<Instant>> = Mutex::new(None);
+
+pub(crate) fn was_unavailable_since(time: Instant) -> bool {
+    LAST_UNAVAILABLE.lock().is_some_and(|last| last >= time)
+}
+
+fn unavailable(error: tokio_postgres::Error) -> PgError {
+    *LAST_UNAVAILABLE.lock() = Some(Instant::now());
+    PgError::Unavailable(Some(error))
+}
 
 /// An error of a query or a connection.
 #[derive(Debug, thiserror::Error)]
@@ -85,8 +100,8 @@ impl From<tokio_postgres::Error> for PgError {
             }
             // Connection errors, missing resources, a shutdown, a wrong password, a missing
             // database, or a primary that became a standby.
-            "08" | "53" | "57" | "28" | "3D" => Self::Unavailable(Some(error)),
-            _ if *code == SqlState::READ_ONLY_SQL_TRANSACTION => Self::Unavailable(Some(error)),
+            "08" | "53" | "57" | "28" | "3D" => unavailable(error),
+            _ if *code == SqlState::READ_ONLY_SQL_TRANSACTION => unavailable(error),
             _ => Self::Query(error),
         }
     }

@@ -14,7 +14,7 @@ use kit_backoff::Backoff;
 use parking_lot::Mutex;
 use tokio_postgres::{IsolationLevel, NoTls, SimpleQueryMessage};
 
-use crate::error::PgError;
+use crate::error::{PgError, was_unavailable_since};
 use crate::settings::Settings;
 
 /// Default size of a process's pool. PostgreSQL's limit for all clients is 100.
@@ -130,11 +130,16 @@ impl std::fmt::Debug for Pool {
 
 /// Refuses connections to a server that does not answer or is a standby now. After a failed check, all
 /// connections that are as old are refused without one.
+///
+/// A server that terminates a session closes the socket some time after it has sent the error, so the connection looks
+/// usable when it returns to the pool. Every connection that was in use at such an error is therefore checked.
 fn primary_only() -> Hook {
     let refused_before = Arc::new(Mutex::new(None::<Instant>));
     Hook::async_fn(move |client, metrics| {
         let (refused_before, created) = (refused_before.clone(), metrics.created);
-        let is_due = metrics.last_used() >= IDLE || metrics.recycle_count.is_multiple_of(USES);
+        let is_due = metrics.last_used() >= IDLE
+            || metrics.recycle_count.is_multiple_of(USES)
+            || was_unavailable_since(metrics.recycled.unwrap_or(created));
         Box::pin(async move {
             let is_refused = refused_before.lock().is_some_and(|before| created <= before);
             if !is_refused && (!is_due || is_primary(client).await) {
@@ -190,6 +195,21 @@ mod tests {
             seen.push(backend(&pool.client().await.unwrap()).await);
         }
         assert!(!before.contains(seen.last().unwrap()), "{before:?} {seen:?}");
+    }
+
+    #[tokio::test]
+    async fn a_terminated_connection_is_not_used_again() {
+        let database = TestDatabase::create().await;
+        let pool = Pool::new(database.settings(), 1).unwrap();
+        // The server sends its error first, and closes the connection after it has dropped these tables.
+        let tables: String = (0..200).map(|n| format!("CREATE TEMP TABLE t{n} (n int);")).collect();
+        pool.client().await.unwrap().batch_execute(&tables).await.unwrap();
+        let client = pool.client().await.unwrap();
+        let terminated =
+            client.batch_execute("SELECT pg_terminate_backend(pg_backend_pid())").await;
+        assert!(PgError::from(terminated.unwrap_err()).is_transient());
+        drop(client);
+        pool.check().await.unwrap();
     }
 
     #[tokio::test]
