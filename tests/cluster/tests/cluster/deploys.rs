@@ -204,7 +204,9 @@ async fn a_killed_worker_is_replaced(platform: &Platform) -> anyhow::Result<()> 
 }
 
 async fn the_platform_deploys_itself(platform: &Platform) -> anyhow::Result<()> {
-    for app in SYSTEM_APPS {
+    // The test of updates deploys all of them, so the short form deploys only the app that runs the deployment.
+    let is_long = std::env::var_os("DEPLOYS").is_some();
+    for app in SYSTEM_APPS.into_iter().filter(|app| is_long || *app == "controller") {
         platform
             .flynn(&["-a", app, "env", "set", "ROUND=1"])
             .with_context(|| format!("deploying {app}"))?;

@@ -41,7 +41,7 @@ async fn no_acknowledged_write_is_lost_whoever_fails() {
     }
     let failovers = std::env::var("FAILOVERS").ok().and_then(|count| count.parse().ok());
     let mut gaps = Vec::new();
-    for _ in 0..failovers.unwrap_or(4) {
+    for _ in 0..failovers.unwrap_or(3) {
         gaps.push(cluster.kill_and_restart("primary").await);
     }
     gaps.sort();

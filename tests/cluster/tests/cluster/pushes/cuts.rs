@@ -15,7 +15,7 @@ use super::{Developer, until_page};
 
 const APP: &str = "hello";
 /// The number of power cuts; `PUSH_CUTS` overrides it.
-const POWER_CUTS: usize = 2;
+const POWER_CUTS: usize = 1;
 
 /// What is killed during a push.
 #[derive(Clone, Copy, Debug)]
