@@ -11,6 +11,9 @@ use anyhow::bail;
 use clap::Parser as _;
 use kit_tasks::{Running, Tasks};
 
+#[global_allocator]
+static ALLOCATOR: kit_allocator::CachingAllocator = kit_allocator::CachingAllocator;
+
 fn main() -> anyhow::Result<()> {
     let command = component::Arguments::parse();
     kit_diagnostics::start_logging();

@@ -1,6 +1,10 @@
-//! Makes glibc's allocator return freed memory to the kernel.
+//! Makes glibc's allocator return freed memory to the kernel, and caches freed blocks in busy threads.
+
+mod thread_cache;
 
 use std::time::Duration;
+
+pub use thread_cache::{CachingAllocator, disable_thread_cache, renew_thread_cache};
 
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 
