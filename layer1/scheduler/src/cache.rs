@@ -7,7 +7,7 @@ use std::time::Duration;
 use controller_api::JobState;
 use kit_clock::Mono;
 use kit_ids::{AppId, HostId, JobId};
-use placement::{FormationKey, ProcessName, Refusal, Retry};
+use placement::{FormationKey, Healer, ProcessName, Refusal, Retry};
 
 use crate::cluster::{DurableState, HostInfo, HostReport};
 use crate::view::View;
@@ -56,6 +56,10 @@ pub(crate) struct Cache {
     pub(crate) reported: BTreeMap<JobId, JobState>,
     pub(crate) retries: Vec<Retry>,
     pub(crate) refusals: Vec<RefusalHistory>,
+    /// The process types whose unhealthy jobs are restarted.
+    pub(crate) healers: BTreeMap<(FormationKey, ProcessName), Healer>,
+    /// When the next unhealthy job is due to be restarted.
+    pub(crate) next_restart: Option<Mono>,
     /// Formations that were active lately: their last scale request may still be pending.
     pub(crate) watched: BTreeSet<FormationKey>,
     /// Formations with jobs that the controller does not have, and since when. The time is `None` if the

@@ -59,6 +59,8 @@ pub(crate) fn record_of(
         meta: meta.map(|(key, value)| (key.clone(), value.clone())).collect(),
         ..Job::default()
     });
+    // The reason for a restart says more than the signal that ended the job.
+    let unhealthy = known.and_then(Job::unhealthy_reason).map(str::to_owned);
     let volumes =
         active.job.config.volumes.iter().filter_map(|binding| binding.volume.parse().ok());
     Some(Job {
@@ -72,7 +74,7 @@ pub(crate) fn record_of(
         volumes: volumes.collect(),
         exit_status: active.exit_status,
         // discoverd may report a job as up before its host withdraws the reason why it was not.
-        host_error: active.error.clone().filter(|_| state != JobState::Up),
+        host_error: unhealthy.or_else(|| active.error.clone()).filter(|_| state != JobState::Up),
         created_at: None,
         updated_at: None,
         ..base

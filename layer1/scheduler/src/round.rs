@@ -3,6 +3,8 @@
 
 mod control_plane;
 mod databases;
+mod healing;
+mod moves;
 mod outage;
 mod replicas;
 mod starting;
@@ -108,6 +110,7 @@ impl<C: Cluster> Scheduler<C> {
         self.report_states(&mut view, now, wall).await;
         self.report_vanished(&mut view).await;
         let mut snapshot = view.snapshot(&self.cache, wall);
+        moves::wait_for_sealed(&view.volumes, &mut snapshot, now);
         self.read_databases(&view, &mut snapshot, now, wall).await;
         self.has_starting_jobs = snapshot.jobs.iter().any(|job| is_starting(job, wall));
         let plan = placement::plan(&snapshot, &self.policy, now);
@@ -122,6 +125,7 @@ impl<C: Cluster> Scheduler<C> {
             self.stop(&view, stop).await;
         }
         self.stop_restarted_jobs(&view).await;
+        self.restart_unhealthy_jobs(&mut view, now).await;
         self.resend_stops(&view).await;
         self.stop_orphaned_jobs(&mut view).await;
         self.send_orders(&mut view, &plan, now).await;

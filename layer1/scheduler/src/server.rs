@@ -189,13 +189,15 @@ async fn follow_leader(
     }
 }
 
-/// A scale request starts a round and adds its formation to it. So does each step of a restart.
+/// A scale request starts a round and adds its formation to it. So does each step of a restart or of a
+/// volume's move.
 async fn follow_formations(
     controller: Client,
     changed: mpsc::Sender<FormationKey>,
     wake: Arc<Notify>,
 ) {
-    let types = [EventType::ScaleRequest, EventType::Scale, EventType::Deployment];
+    let types =
+        [EventType::ScaleRequest, EventType::Scale, EventType::Deployment, EventType::Volume];
     let filter = EventFilter::default().types(&types);
     let (mut from, mut pause) = (EventsFrom::Now, backoff());
     loop {
@@ -289,6 +291,8 @@ async fn rounds(
                 pause.reset();
                 note(&report, &plan);
                 let wait = until_next(&plan, clock.mono());
+                let restart = scheduler.cache.next_restart;
+                let wait = restart.map_or(wait, |at| wait.min(clock.mono().until(at)));
                 // There are no events for jobs that register in a service and for hosts that stop answering.
                 let wait =
                     if scheduler.has_starting_jobs() { wait.min(STARTING_PAUSE) } else { wait };

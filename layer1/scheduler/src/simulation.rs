@@ -5,6 +5,7 @@
 mod contention;
 mod data;
 mod handle;
+mod healing;
 mod hosts;
 mod world;
 

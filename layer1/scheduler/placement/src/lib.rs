@@ -19,6 +19,7 @@
 mod databases;
 mod demand;
 mod fleet;
+mod healing;
 mod job_index;
 mod plan;
 mod planner;
@@ -30,6 +31,7 @@ mod surplus;
 mod volumes;
 
 pub use databases::{Database, VolumeRole, databases_to_read};
+pub use healing::{Healer, HealingRule, Health};
 pub use plan::{
     Plan, ProtectedJobs, Start, StartReason, Step, Stop, StopReason, Unplaced, UnplacedReason,
     VolumeUse,

@@ -100,6 +100,8 @@ pub(super) struct World {
     pub(super) successors: u32,
     /// The instructions of a restart.
     pub(super) restart_step: Option<controller_api::RestartStep>,
+    /// Changes each formation before the controller returns it.
+    pub(super) edit_formation: fn(&mut ExpandedFormation),
     /// When each release was last scaled.
     asked: [u64; 2],
     /// Whether the controller still has the app.
@@ -171,6 +173,7 @@ impl World {
             wanted,
             successors: 0,
             restart_step: None,
+            edit_formation: |_| {},
             asked: [1, 0],
             app: AppState::Present,
             tags: BTreeMap::new(),
@@ -405,6 +408,7 @@ impl World {
         formation.updated_at = Wall::from_epoch(Duration::from_secs(self.asked[release])).into();
         formation.restart_step = self.restart_step.clone();
         formation.pending_scale_request = self.request.clone();
+        (self.edit_formation)(&mut formation);
         if !self.tags.is_empty() {
             formation.tags = [("web".to_owned(), self.tags.clone())].into();
         }

@@ -3,6 +3,7 @@
 
 mod behaviour;
 mod data;
+mod healing;
 mod properties;
 mod scale;
 mod shared;

@@ -1,0 +1,115 @@
+//! Jobs that fail their health checks, on several hosts and through failures of the scheduler.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use controller_api::{ExpandedFormation, Job, META_SYSTEM_APP};
+use host_api::{ActiveJob, JobStatus};
+use kit_ids::JobId;
+
+use super::SEEDS;
+use super::handle::Simulated;
+use super::world::World;
+use crate::round::Scheduler;
+
+fn enable(formation: &mut ExpandedFormation) {
+    let release = formation.release.as_mut().expect("a release");
+    release.set_restart_after("web", Duration::from_secs(5)).expect("a valid time");
+}
+
+async fn start(seed: u64) -> (Simulated, Scheduler<Simulated>) {
+    let cluster = Simulated::new(&["a", "b", "c"], 3, seed);
+    cluster.world().edit_formation = enable;
+    let mut scheduler = cluster.scheduler();
+    cluster.run(&mut scheduler, 4).await;
+    (cluster, scheduler)
+}
+
+fn running(world: &mut World) -> impl Iterator<Item = &mut ActiveJob> {
+    let jobs = world.hosts.values_mut().flat_map(|host| host.jobs.values_mut());
+    jobs.filter(|active| active.status == JobStatus::Running)
+}
+
+/// Makes all running jobs fail their checks, and returns them.
+fn fail_all(world: &mut World) -> BTreeSet<JobId> {
+    let fail = |active: &mut ActiveJob| {
+        active.error = Some("timed out".to_owned());
+        active.job.id.clone()
+    };
+    running(world).map(fail).collect()
+}
+
+fn reasons(world: &World) -> Vec<String> {
+    world.recorded.values().filter_map(Job::unhealthy_reason).map(str::to_owned).collect()
+}
+
+#[tokio::test]
+async fn hung_jobs_are_replaced_one_at_a_time_through_faults() {
+    for seed in 0..SEEDS / 15 {
+        let (cluster, mut scheduler) = start(seed).await;
+        let hung = {
+            let mut world = cluster.world();
+            (world.faults, world.stops_slowly) = (seed % 5, seed % 2 == 1);
+            fail_all(&mut world)
+        };
+        let replaced = |world: &mut World| {
+            running(world).filter(|active| !hung.contains(&active.job.id)).count()
+        };
+        for second in 0..400 {
+            if second < 60 && cluster.world().draw().is_multiple_of(20) {
+                scheduler = cluster.scheduler();
+            }
+            cluster.round(&mut scheduler).await;
+            let mut world = cluster.world();
+            if second == 60 {
+                world.faults = 0;
+            }
+            let stopping = running(&mut world).filter(|active| active.force_stop).count();
+            assert!(stopping <= 1 && world.most_alive <= 3, "seed={seed}");
+            if replaced(&mut world) == 3 {
+                break;
+            }
+        }
+        let mut world = cluster.world();
+        let started: usize = world.hosts.values().map(|host| host.jobs.len()).sum();
+        assert_eq!((replaced(&mut world), started), (3, 6), "seed={seed}");
+    }
+}
+
+#[tokio::test]
+async fn an_outage_of_five_minutes_causes_no_restart_loop() {
+    let (cluster, mut scheduler) = start(1).await;
+    for _ in 0..300 {
+        fail_all(&mut cluster.world());
+        cluster.round(&mut scheduler).await;
+    }
+    running(&mut cluster.world()).for_each(|active| active.error = None);
+    cluster.run(&mut scheduler, 120).await;
+    let world = cluster.world();
+    assert_eq!(reasons(&world), ["it failed its health check for 5 s (timed out)"; 2]);
+    assert_eq!(world.alive(), 3);
+}
+
+#[tokio::test]
+async fn deployments_system_apps_and_old_checks_are_left_alone() {
+    let edits: [fn(&mut ExpandedFormation); 4] = [
+        |_| {},
+        |formation| {
+            enable(formation);
+            formation.deploying = true;
+        },
+        |formation| {
+            enable(formation);
+            let app = formation.app.as_mut().expect("an app");
+            app.meta.insert(META_SYSTEM_APP.to_owned(), "true".to_owned());
+        },
+        enable,
+    ];
+    let (cluster, mut scheduler) = start(1).await;
+    fail_all(&mut cluster.world());
+    for (edit, restarts) in edits.into_iter().zip([0, 0, 0, 1]) {
+        cluster.world().edit_formation = edit;
+        cluster.run(&mut scheduler, 10).await;
+        assert_eq!(reasons(&cluster.world()).len(), restarts);
+    }
+}
