@@ -2,6 +2,8 @@
 #![expect(clippy::print_stdout, reason = "what these programs are for")]
 
 mod confined;
+mod fragile;
+mod ledger;
 mod network;
 mod process;
 mod sha1;
@@ -16,6 +18,8 @@ fn main() -> ExitCode {
     match name.as_str() {
         "hello" => network::hello(),
         "webapp" => webapp::run(),
+        "fragile" => fragile::run(&rest),
+        "ledger" => ledger::run(&rest),
         "ping" => network::http(|_| "OK".to_owned()),
         "page" => network::http(|_| "x".repeat(1024)),
         "large" => network::large(),
