@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
+use super::compression::{BodyError, CompressedBody};
 use super::request::allowed_trailers;
 use super::request_log::AccessLogEntry;
 use super::router_line::RouterLine;
@@ -30,7 +31,7 @@ pub(crate) struct ReplyBody {
     _busy: Option<BusyGuard>,
     _permits: Option<Arc<RequestPermits>>,
     /// Written when the response has ended.
-    _log_entry: Option<AccessLogEntry>,
+    _log_entry: Option<Box<AccessLogEntry>>,
     _router_line: Option<Box<RouterLine>>,
 }
 
@@ -38,6 +39,7 @@ pub(crate) struct ReplyBody {
 enum Source {
     Text(Option<Bytes>),
     Backend(Forwarded),
+    Compressed(CompressedBody),
 }
 
 impl ReplyBody {
@@ -47,6 +49,10 @@ impl ReplyBody {
 
     pub(crate) fn backend(forwarded: Forwarded) -> Self {
         Self::of(Source::Backend(forwarded))
+    }
+
+    pub(super) fn compressed(body: CompressedBody) -> Self {
+        Self::of(Source::Compressed(body))
     }
 
     fn of(source: Source) -> Self {
@@ -82,7 +88,7 @@ impl ReplyBody {
     }
 
     /// Writes the entry when the body has ended.
-    pub(super) fn with_log_entry(self, log_entry: Option<AccessLogEntry>) -> Self {
+    pub(super) fn with_log_entry(self, log_entry: Option<Box<AccessLogEntry>>) -> Self {
         Self { _log_entry: log_entry, ..self }
     }
 
@@ -95,26 +101,27 @@ impl ReplyBody {
     pub(super) fn take_text(&mut self) -> Option<Bytes> {
         match &mut self.source {
             Source::Text(text) => text.take(),
-            Source::Backend(_) => None,
+            Source::Backend(_) | Source::Compressed(_) => None,
         }
     }
 }
 
 impl Body for ReplyBody {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self.get_mut();
         if let Some(progress) = &this.progress {
             progress.polled();
         }
         let frame = ready!(match &mut this.source {
             Source::Text(text) => Poll::Ready(text.take().map(|text| Ok(Frame::data(text)))),
-            Source::Backend(forwarded) => forwarded.poll_frame(cx),
+            Source::Backend(forwarded) => forwarded.poll_frame(cx).map_err(BodyError::Backend),
+            Source::Compressed(body) => body.poll_frame(cx),
         });
         if let Some(progress) = &this.progress {
             progress.frame_sent();
@@ -129,6 +136,7 @@ impl Body for ReplyBody {
         match &self.source {
             Source::Text(text) => text.is_none(),
             Source::Backend(forwarded) => forwarded.is_end_stream(),
+            Source::Compressed(_) => false,
         }
     }
 
@@ -138,6 +146,7 @@ impl Body for ReplyBody {
                 SizeHint::with_exact(text.as_ref().map_or(0, |text| text.len() as u64))
             }
             Source::Backend(forwarded) => forwarded.body.size_hint(),
+            Source::Compressed(_) => SizeHint::default(),
         }
     }
 }
