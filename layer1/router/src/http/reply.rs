@@ -21,7 +21,8 @@ const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
 const STYLE: &str = ":root{color-scheme:light dark;font:1rem/1.5 system-ui,sans-serif}\
     body{display:grid;place-items:center;min-height:90vh;margin:0}\
     main{max-width:30rem;padding:1.5rem;text-align:center;overflow-wrap:anywhere}\
-    h1{margin:0;font-size:1.5rem}p+p{margin-top:2rem;font-size:.8rem;opacity:.7}";
+    h1{margin:0;font-size:1.5rem}p+p{margin-top:2rem;font-size:.8rem;opacity:.7}\
+    code{user-select:all}";
 
 /// Seconds after which clients should retry during maintenance.
 const MAINTENANCE_RETRY: HeaderValue = HeaderValue::from_static("60");
@@ -89,7 +90,8 @@ pub(super) fn health(readiness: Readiness) -> Response<ReplyBody> {
 pub(super) fn not_found(info: &RequestInfo, host: &str) -> Response<ReplyBody> {
     let status = StatusCode::NOT_FOUND;
     let response = if info.wants_html() {
-        html(status, "No such app", &format!("no route matches {host}"), info)
+        let why = format!("There is no application at {host}. Please check the address.");
+        html(status, "No such app", &why, info)
     } else {
         text(status, "Not Found\n")
     };
@@ -100,10 +102,14 @@ fn html(status: StatusCode, title: &str, why: &str, info: &RequestInfo) -> Respo
     let (why, id) = (escaped(why), escaped(info.id().to_str().unwrap_or_default()));
     let page = format!(
         "<!doctype html>\n<html lang=en>\n<meta charset=utf-8>\n\
-         <meta name=viewport content=\"width=device-width\">\n<title>{title}</title>\n<style>{STYLE}</style>\n\
-         <main>\n<h1>{title}</h1>\n<p>{why}</p>\n<p>Request {id}</p>\n</main>\n"
+         <meta name=viewport content=\"width=device-width\">\n<title>{title}</title>\n\
+         <link rel=icon href=\"data:,\">\n<style>{STYLE}</style>\n\
+         <main>\n<h1>{title}</h1>\n<p>{why}</p>\n<p>Request ID: <code>{id}</code></p>\n</main>\n"
     );
-    answer(status, HTML, page.into())
+    let mut response = answer(status, HTML, page.into());
+    // Caches may store a 404 by default, and would show this request's page to other clients.
+    response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    response
 }
 
 /// Escapes text from clients for HTML.

@@ -108,5 +108,5 @@ async fn a_browser_gets_a_page_if_no_route_matches() {
     let answer =
         connection.ask("GET / HTTP/1.1\r\nHost: no.<b>\r\nAccept: text/html\r\n\r\n").await;
     assert_eq!(answer.status, 404);
-    assert!(answer.text().contains("no route matches no.&lt;b&gt;"), "{}", answer.text());
+    assert!(answer.text().contains("no application at no.&lt;b&gt;"), "{}", answer.text());
 }
