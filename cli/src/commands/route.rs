@@ -33,7 +33,8 @@ use crate::error::{Error, Result};
 settings for HTTP routes:\n\
     --auto-certificate --no-auto-certificate --https-redirect --no-https-redirect --hsts <seconds>\n\
     --response-timeout <seconds> --max-body <size> --allow <networks> --add-user <name> --remove-user <name>\n\
-    --redirect-to <domain> --no-redirect-to --strip-prefix --no-strip-prefix --rate-limit <rate>")]
+    --redirect-to <domain> --no-redirect-to --strip-prefix --no-strip-prefix --rate-limit <rate>\n\
+    --compress --no-compress")]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
     #[command(subcommand)]

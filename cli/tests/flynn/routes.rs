@@ -183,6 +183,31 @@ async fn a_rate_limit_is_set_listed_and_removed() {
 }
 
 #[tokio::test]
+async fn compression_is_switched_and_survives_an_export() {
+    let demo = start().await;
+    demo.empty_app("shop").await;
+    for words in [
+        "-a shop route add new.test",
+        "-a shop route add on.test --no-compress",
+        "-a shop route update on.test --compress",
+        "-a shop route add off.test",
+        "-a shop route update off.test --no-compress",
+        "-a shop export -f e.tar",
+        "-a shop delete -y",
+        "import -f e.tar -n copy --routes",
+    ] {
+        demo.succeeds(words).await;
+    }
+    let routes = routes(&demo, "copy").await;
+    let find = |domain: &str| routes.iter().find(|route| route["domain"] == domain).unwrap();
+    let settings = ["new.test", "on.test", "off.test"].map(|domain| &find(domain)["compress"]);
+    assert_eq!(json!(settings), json!([true, true, null]));
+    // An older controller ignores the option.
+    demo.proxy.answer("POST /apps/demo/routes", &find("off.test").to_string());
+    demo.fails("-a demo route add b.test --compress", "does not support --compress").await;
+}
+
+#[tokio::test]
 async fn maintenance_mode_is_shown_and_switched() {
     let demo = start().await;
     demo.add_route("demo", "a.test", json!({})).await;

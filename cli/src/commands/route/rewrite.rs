@@ -1,4 +1,5 @@
-//! The options `--redirect-to`, `--strip-prefix` and `--rate-limit`, which older controllers and routers do not know.
+//! The options `--redirect-to`, `--strip-prefix`, `--rate-limit` and `--compress`, which older controllers and routers
+//! do not know.
 
 use controller_api::{RateLimit, Route};
 
@@ -24,6 +25,12 @@ pub(super) struct Flags {
     /// Requests per client address and s, m or h, for example 100/m; 0 for no limit
     #[arg(long, value_name = "rate", value_parser = parse_rate_limit)]
     rate_limit: Option<String>,
+    /// Compress text responses with zstd, Brotli or gzip; the default for new routes
+    #[arg(long, conflicts_with = "no_compress")]
+    compress: bool,
+    /// Send responses as the app returns them
+    #[arg(long)]
+    no_compress: bool,
 }
 
 /// The value for the API, in which an empty one removes the limit.
@@ -42,6 +49,9 @@ impl Flags {
         }
         if self.strip_prefix || self.no_strip_prefix {
             route.strip_prefix = Some(self.strip_prefix);
+        }
+        if self.compress || self.no_compress {
+            route.compress = Some(self.compress);
         }
         if self.rate_limit.is_some() {
             route.rate_limit.clone_from(&self.rate_limit);
@@ -71,7 +81,7 @@ impl Flags {
         }
     }
 
-    /// Waits until the routers have applied the options. Fails if the controller has ignored the rate limit.
+    /// Waits until the routers have applied the options. Fails if the controller has ignored one.
     pub(super) async fn wait(
         &self,
         controller: &Controller,
@@ -81,6 +91,11 @@ impl Flags {
         if self.limits_rate() && saved.rate_limit.is_none() {
             let text =
                 "the route is saved without a limit: this cluster does not support --rate-limit";
+            return Err(Error::msg(text).hint("update the cluster"));
+        }
+        if self.compress && !saved.compresses() {
+            let text =
+                "the route is saved without compression: this cluster does not support --compress";
             return Err(Error::msg(text).hint("update the cluster"));
         }
         if !self.rewrites() && !self.limits_rate() {

@@ -17,10 +17,11 @@ use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, port, leader, domain, path, \
      sticky, drain_backends, disable_keep_alives, upgrades, log_requests, shadowed, settings, \
-     redirect_to, strip_prefix, rate_limit, restricted, \
+     redirect_to, strip_prefix, rate_limit, compress, restricted, \
      maintenance.since IS NOT NULL AS in_maintenance, maintenance.page, \
      type = 'http' AND parent_ref IN ( \
        SELECT 'controller/apps/' || apps.id::text FROM apps WHERE apps.router_log) AS router_log, \
+     type = 'http' AND service IN (SELECT unnest(held_services) FROM scaling_policies) AS sleeps, \
      managed_domain, managed_certificate, problem, due_at, challenge, \
      routes.created_at, routes.updated_at, \
      certificates.id::text AS certificate_id, cert, key, certificates.created_at AS cert_created_at, \
@@ -88,8 +89,8 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
     let query = "UPDATE routes SET parent_ref = $2, service = $3, port = $4, leader = $5, sticky = $6, path = $7, \
            disable_keep_alives = $8, certificate_id = $9::text::uuid, upgrades = $10, log_requests = $11, \
            domain = $12, settings = $13, redirect_to = $14, strip_prefix = $15, restricted = $16, \
-           rate_limit = $17, updated_at = clock_timestamp() WHERE id = $1::text::uuid";
-    let strip_prefix = route.strips_prefix();
+           rate_limit = $17, compress = $18, updated_at = clock_timestamp() WHERE id = $1::text::uuid";
+    let (strip_prefix, compress) = (route.strips_prefix(), route.compresses());
     // With a domain and the path `/`, a TCP route would be joined with that domain's certificate.
     let is_http = route.kind == RouteKind::Http;
     let (domain, path) =
@@ -100,7 +101,7 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
     let values = params! {
         id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, path,
         route.disable_keep_alives, certificate, upgrades, log_requests, domain, settings,
-        route.redirect_to, strip_prefix, route.restricted, route.rate_limit,
+        route.redirect_to, strip_prefix, route.restricted, route.rate_limit, compress,
     };
     execute(change.tx(), query, values).await?;
     find(change.tx(), id).await
@@ -238,8 +239,9 @@ async fn free_port(change: &Change<'_>, kind: &str) -> Result<i64> {
 pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
     let query = "INSERT INTO routes (type, parent_ref, service, port, leader, domain, path, sticky, \
            drain_backends, disable_keep_alives, certificate_id, upgrades, log_requests, settings, \
-           redirect_to, strip_prefix, restricted, rate_limit) \
-         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16, $17, $18) \
+           redirect_to, strip_prefix, restricted, rate_limit, compress) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16, $17, $18, \
+           $19) \
          RETURNING id::text AS id, created_at, updated_at";
     let is_http = route.kind == RouteKind::Http;
     let (domain, path) =
@@ -253,6 +255,7 @@ pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
         kind, route.parent_ref, route.service, port, route.leader, domain, path, route.sticky,
         route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
         settings, route.redirect_to, route.strips_prefix(), route.restricted, route.rate_limit,
+        route.compresses(),
     };
     let row = single_row(change.tx(), query, values).await?;
     Ok(Route {
@@ -298,12 +301,14 @@ fn from_row(row: &Row) -> Result<Route> {
         upgrades: Some(row.try_get("upgrades")?).filter(|names: &Vec<String>| !names.is_empty()),
         log_requests: Some(row.try_get("log_requests")?).filter(|logs| *logs),
         router_log: row.try_get("router_log")?,
+        sleeps: row.try_get("sleeps")?,
         shadowed: row.try_get("shadowed")?,
         restricted: row.try_get("restricted")?,
         settings: Some(ROUTE_SETTINGS.json(row)?).filter(|one: &HttpSettings| !one.is_default()),
         redirect_to: row.try_get("redirect_to")?,
         strip_prefix: Some(row.try_get("strip_prefix")?).filter(|strips| *strips),
         rate_limit: row.try_get("rate_limit")?,
+        compress: Some(row.try_get("compress")?).filter(|compresses| *compresses),
         maintenance: match row.try_get("in_maintenance")? {
             true => Some(Maintenance { page: row.try_get("page")? }),
             false => None,
@@ -334,10 +339,7 @@ pub(crate) async fn announce_domain(change: &mut Change<'_>, domain: &str) -> Re
          RETURNING id::text AS id";
     for row in query_rows(change.tx(), query, &[&domain]).await? {
         let id: RouteId = rows::parsed(&row, "id")?;
-        let route = find(change.tx(), &id).await?;
-        let app: Option<AppId> =
-            route.parent_ref.strip_prefix(PARENT).and_then(|id| id.parse().ok());
-        change.announce(app.as_ref(), EventType::Route, &id, Op::Update, &route)?;
+        announce_update(change, &id).await?;
     }
     Ok(())
 }
@@ -354,6 +356,23 @@ pub(crate) async fn announce_app(change: &mut Change<'_>, app: &AppId) -> Result
         }
     }
     Ok(())
+}
+
+/// Like [`announce_app`], for the HTTP routes of any app that point to these services.
+pub(super) async fn announce_services(change: &mut Change<'_>, services: &[String]) -> Result<()> {
+    let query = "UPDATE routes SET updated_at = greatest(clock_timestamp(), updated_at + interval '1 microsecond') \
+         WHERE deleted_at IS NULL AND type = 'http' AND service = ANY($1) RETURNING id::text AS id";
+    for row in query_rows(change.tx(), query, &[&services]).await? {
+        let id: RouteId = rows::parsed(&row, "id")?;
+        announce_update(change, &id).await?;
+    }
+    Ok(())
+}
+
+async fn announce_update(change: &mut Change<'_>, id: &RouteId) -> Result<()> {
+    let route = find(change.tx(), id).await?;
+    let app: Option<AppId> = route.parent_ref.strip_prefix(PARENT).and_then(|id| id.parse().ok());
+    change.announce(app.as_ref(), EventType::Route, id, Op::Update, &route)
 }
 
 #[cfg(test)]

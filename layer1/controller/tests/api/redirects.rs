@@ -1,4 +1,4 @@
-//! Routes that redirect, strip their prefix or limit requests.
+//! Routes that redirect, strip their prefix, limit requests or compress.
 
 use serde_json::{Value, json};
 
@@ -37,6 +37,34 @@ async fn options_survive_updates_by_older_clients_and_can_be_removed() {
     let route = server.put(&path, &body("a.test/docs", &off)).await;
     assert_eq!(route.status, 200, "{route:?}");
     assert!(!route.body.contains("redirect_to") && !route.body.contains("strip"), "{route:?}");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn only_new_routes_of_users_apps_compress_by_default() {
+    let server = Server::start().await;
+    demo(&server).await;
+    let path = path(&add(&server, "a.test", json!({})).await);
+    for (sent, want) in [
+        (json!({ "sticky": true }), json!(true)),
+        (json!({ "compress": false }), Value::Null),
+        (json!({ "sticky": true }), Value::Null),
+        (json!({ "compress": true }), json!(true)),
+    ] {
+        assert_eq!(server.put(&path, &body("a.test", &sent)).await.status, 200);
+        assert_eq!(server.get(&path).await.json()["compress"], want, "{sent}");
+    }
+    let imported = json!({ "created_at": "2020-01-01T00:00:00Z" });
+    server.post("/apps", r#"{"name":"sys","meta":{"flynn-system-app":"true"}}"#).await;
+    for added in [
+        add(&server, "b.test", json!({ "compress": false })).await,
+        add(&server, "c.test", imported).await,
+        server.post("/apps/sys/routes", &body("d.test", &json!({ "service": "sys" }))).await,
+    ] {
+        assert!(added.status == 200 && !added.body.contains("compress"), "{added:?}");
+    }
+    let refused = add(&server, "e.test", json!({ "type": "tcp", "compress": true })).await;
+    assert!(refused.status == 400 && refused.body.contains("cannot compress"), "{refused:?}");
     server.stop().await;
 }
 

@@ -14,7 +14,7 @@ async fn routes_are_added_refused_changed_and_deleted() {
     ids.redact(&app);
     let body = r#"{"type":"http","service":"demo-web","domain":"www.example.com","drain_backends":true,"sticky":true}"#;
     let made = server.post("/apps/demo/routes", body).await;
-    let want = r#"200 {"type":"http","id":"<B>","parent_ref":"controller/apps/<A>","service":"demo-web","leader":false,"created_at":"<t>","updated_at":"<t>","domain":"www.example.com","sticky":true,"path":"/","drain_backends":true}"#;
+    let want = r#"200 {"type":"http","id":"<B>","parent_ref":"controller/apps/<A>","service":"demo-web","leader":false,"created_at":"<t>","updated_at":"<t>","domain":"www.example.com","sticky":true,"path":"/","drain_backends":true,"compress":true}"#;
     assert_eq!(ids.redact(&made.line()), want);
     let path = format!("/apps/demo/routes/http/{}", made.field("id"));
     assert_eq!(server.get(&path).await.body, made.body);
@@ -147,7 +147,7 @@ async fn an_app_gets_a_route_of_the_clusters_domain() {
     ids.redact(&app.field("id"));
     server.post("/apps", r#"{"name":"sys","meta":{"flynn-system-app":"true"}}"#).await;
     let routes = server.get("/routes").await;
-    let want = r#"[{"type":"http","id":"<B>","parent_ref":"controller/apps/<A>","service":"demo-web","leader":false,"created_at":"<t>","updated_at":"<t>","domain":"demo.flynn.test","path":"/","drain_backends":true}]"#;
+    let want = r#"[{"type":"http","id":"<B>","parent_ref":"controller/apps/<A>","service":"demo-web","leader":false,"created_at":"<t>","updated_at":"<t>","domain":"demo.flynn.test","path":"/","drain_backends":true,"compress":true}]"#;
     assert_eq!(ids.redact(&routes.body), want);
     let events = accepting("/events?app_id=demo", "application/json");
     let events = send(&server.http, events).await.json();

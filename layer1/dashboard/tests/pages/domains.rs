@@ -47,6 +47,23 @@ async fn a_pasted_url_is_reduced_to_its_domain_and_path() {
 }
 
 #[tokio::test]
+async fn compression_is_shown_and_switched() {
+    let site = Site::start().await;
+    site.cluster.app("shop").await;
+    let admin = site.login("ada", "admin", On::App("shop")).await;
+    let route = json!({"type": "http", "domain": "own.example.com", "service": "shop-web", "drain_backends": true});
+    let route = site.cluster.post("/apps/shop/routes", &route.to_string()).await.ok();
+    let update = format!("/apps/shop/domains/{}/update", route["id"].as_str().unwrap());
+    for (choice, want) in [("no-compress", false), ("compress", true)] {
+        admin.post(&update, &[("service", "shop-web"), ("compression", choice)]).await;
+        let routes = site.cluster.api().app_routes("shop").await.unwrap();
+        assert_eq!(routes[0].compresses(), want, "{routes:?}");
+        let page = admin.get("/apps/shop/domains").await.body;
+        assert!(page.contains(&format!(r#"<option value="{choice}" selected>"#)), "{page}");
+    }
+}
+
+#[tokio::test]
 async fn a_duplicate_domain_is_explained() {
     let site = Site::start().await;
     for (app, domain) in [("shop", "own.example.com"), ("blog", "other.example.com")] {

@@ -191,9 +191,14 @@ async fn insert(
     let requested = route.clone();
     let refused = |refusal: RouteRefusal| refuse(&refusal, &requested);
     let orders = controller.config().certificates.as_ref();
+    // Copies and imports have a creation time, and keep the setting of their original.
+    let has_original = route.created_at != router_api::zero_time();
+    if route.kind == RouteKind::Http && route.compress.is_none() && !has_original {
+        route.compress = Some(!store::apps::find(change.tx(), app.as_str()).await?.is_system());
+    }
     route.normalize().map_err(refused)?;
     // Earlier versions stored such paths. The controller copies them, and an import sends them with their creation time.
-    let is_new = caller.is_some() && route.created_at == router_api::zero_time();
+    let is_new = caller.is_some() && !has_original;
     if is_new && route.kind == RouteKind::Http && route.path.contains(['?', '#']) {
         return Err(refused(RouteRefusal::Invalid(
             "a path with ? or # matches no request: remove the query or fragment from it",
@@ -225,6 +230,7 @@ async fn insert(
     redirects::refuse_loop(change, caller, &announced).await?;
     stored.managed_certificate.clone_from(&announced.managed_certificate);
     stored.router_log = announced.router_log;
+    stored.sleeps = announced.sleeps;
     stored.maintenance.clone_from(&announced.maintenance);
     change.announce(Some(app), EventType::Route, &id, Op::Create, &announced)?;
     Ok(stored.without_page())
@@ -316,6 +322,7 @@ async fn replace(
         settings: wanted.settings.clone().or_else(|| stored.settings.clone()),
         redirect_to: wanted.redirect_to.clone().or_else(|| stored.redirect_to.clone()),
         strip_prefix: wanted.strip_prefix.or(stored.strip_prefix),
+        compress: wanted.compress.or(stored.compress),
         rate_limit: wanted.rate_limit.clone().or_else(|| stored.rate_limit.clone()),
         ..wanted
     };

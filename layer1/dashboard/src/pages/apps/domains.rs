@@ -73,6 +73,11 @@ impl Row {
         self.route.settings.as_ref().is_some_and(|it| it.https_redirect == Some(true))
     }
 
+    /// The value of the form's field, which is also the flag of `flynn route update`.
+    fn compression(&self) -> &'static str {
+        if self.route.compresses() { "compress" } else { "no-compress" }
+    }
+
     fn checked(&self) -> Option<&RouteCheck> {
         self.check.as_ref()?.as_ref().ok()
     }
@@ -319,6 +324,7 @@ async fn update(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Re
     route.service = fields.required("service")?.to_owned();
     set_redirect(&mut route, &fields)?;
     route.settings.get_or_insert_default().https_redirect = Some(fields.has("https_redirect"));
+    route.compress = fields.optional("compression").map(|choice| choice == "compress");
     api.update_route(&app, &route).await?;
     applied(&api, &app, format!("{} was updated", RouteSummary::from(&route))).await
 }
