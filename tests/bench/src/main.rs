@@ -28,7 +28,7 @@ enum Bench {
         #[arg(long, default_value_t = 30)]
         rounds: usize,
     },
-    /// CPU time per request and latency of the router, nginx and HAProxy
+    /// CPU time per request and latency of the router, nginx, HAProxy, Traefik and Caddy
     Router {
         /// How often each
         #[arg(long, default_value_t = 3)]

@@ -1,4 +1,5 @@
-//! The router's peers: nginx and HAProxy in front of one backend, with minimal settings.
+//! The router's peers: nginx, HAProxy, Traefik and Caddy in front of one backend, with minimal settings.
+//! All keep their backend connections open, and none logs requests, compresses or contacts another server.
 
 use std::fs;
 use std::path::Path;
@@ -7,6 +8,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::Context as _;
 use cluster_tests::Node;
 use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 
 /// A running proxy, which is stopped when the value is dropped.
 #[derive(Debug)]
@@ -84,6 +86,50 @@ pub(crate) fn haproxy(node: &Node, dir: &Path, backend: &str) -> anyhow::Result<
     let mut command = node.host.command("haproxy");
     command.arg("-f").arg(file);
     start("haproxy", Ports { http: 8082, https: 8442 }, command)
+}
+
+pub(crate) fn traefik(node: &Node, dir: &Path, backend: &str) -> anyhow::Result<Proxy> {
+    let rule = "PathPrefix(`/`)";
+    let certificate = json!({"certFile": dir.join("tls.pem"), "keyFile": dir.join("tls.pem.key")});
+    let routes = json!({
+        "http": {
+            "routers": {
+                "plain": {"entryPoints": ["http"], "rule": rule, "service": "app"},
+                "tls": {"entryPoints": ["https"], "rule": rule, "service": "app", "tls": {}}},
+            "services": {"app": {"loadBalancer": {"servers": [{"url": format!("http://{backend}")}]}}}},
+        "tls": {"stores": {"default": {"defaultCertificate": certificate}}}});
+    let file = dir.join("traefik.yml");
+    fs::write(&file, routes.to_string())?;
+    let mut command = node.host.command(program("BENCH_TRAEFIK")?);
+    command.args(["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]);
+    command.arg("--entryPoints.http.address=127.0.0.1:8083");
+    command.arg("--entryPoints.https.address=127.0.0.1:8443");
+    command.arg(format!("--providers.file.filename={}", file.display()));
+    start("traefik", Ports { http: 8083, https: 8443 }, command)
+}
+
+pub(crate) fn caddy(node: &Node, dir: &Path, backend: &str) -> anyhow::Result<Proxy> {
+    let text = format!(
+        "{{\nadmin off\npersist_config off\nauto_https off\nocsp_stapling off\n\
+         default_bind 127.0.0.1\nstorage file_system {0}/caddy\nlog {{\nlevel ERROR\n}}\n\
+         servers {{\nprotocols h1 h2\n}}\n}}\n\
+         (app) {{\nreverse_proxy {backend} {{\ntransport http {{\n\
+         keepalive_idle_conns_per_host 64\ncompression off\n}}\n}}\n}}\n\
+         http://:8084 {{\nimport app\n}}\n\
+         https://:8444 {{\ntls {0}/tls.pem {0}/tls.pem.key\nimport app\n}}\n",
+        dir.display()
+    );
+    let file = dir.join("Caddyfile");
+    fs::write(&file, text)?;
+    let mut command = node.host.command(program("BENCH_CADDY")?);
+    command.args(["run", "--config"]).arg(file);
+    command.env("XDG_DATA_HOME", dir).env("XDG_CONFIG_HOME", dir);
+    start("caddy", Ports { http: 8084, https: 8444 }, command)
+}
+
+fn program(variable: &str) -> anyhow::Result<String> {
+    std::env::var(variable)
+        .with_context(|| format!("{variable} is not set: run script/bench router"))
 }
 
 fn start(name: &'static str, ports: Ports, mut command: Command) -> anyhow::Result<Proxy> {
