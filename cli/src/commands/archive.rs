@@ -29,6 +29,8 @@ pub(super) const ARTIFACTS: &str = "artifacts.json";
 pub(super) const FORMATION: &str = "formation.json";
 /// The schedules that commands have added. Those of `app.json` are a part of the release.
 pub(super) const SCHEDULES: &str = "schedules.json";
+/// The scaling policies, by process type.
+pub(super) const SCALING: &str = "scaling.json";
 
 /// The parts of an archive.
 #[derive(Debug)]

@@ -183,19 +183,6 @@ fn command_line(words: &[String]) -> String {
 
 /// The seconds in a duration such as `90`, `15m`, `2h30m` or `7d`.
 pub(super) fn parse_time_limit(text: &str) -> Result<u32, String> {
-    let seconds = |part: &str| {
-        let digits = part.trim_end_matches(['s', 'm', 'h', 'd']);
-        let unit = match &part[digits.len()..] {
-            "m" => 60,
-            "h" => 3600,
-            "d" => 86_400,
-            _ => 1,
-        };
-        digits.parse::<u32>().ok()?.checked_mul(unit)
-    };
-    let mut parts = text.split_inclusive(['s', 'm', 'h', 'd']);
-    let total = parts.try_fold(0_u32, |total, part| total.checked_add(seconds(part)?));
-    total
-        .filter(|total| *total > 0)
+    controller_api::parse_duration(text)
         .ok_or_else(|| "expected a duration such as 90s, 15m or 2h".to_owned())
 }

@@ -2,6 +2,7 @@
 
 mod image;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use controller_api::{App, Artifact, Release, Role, Route};
@@ -60,6 +61,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let added: Vec<_> = schedules.filter(|it| !it.from_app_json).map(|it| it.settings).collect();
     if !added.is_empty() {
         parts.add_json(archive::SCHEDULES, &added)?;
+    }
+    let scaled = optional(controller.scaling(&name).await)?.unwrap_or_default().processes;
+    let policies = BTreeMap::from_iter(scaled.into_iter().map(|it| (it.process_type, it.policy)));
+    if !policies.is_empty() {
+        parts.add_json(archive::SCALING, &policies)?;
     }
     let mut missing = Vec::new();
     let release: Option<Lossless<Release>> = optional(controller.app_release_as(&name).await)?;

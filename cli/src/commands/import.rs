@@ -1,6 +1,10 @@
 //! `flynn import`: creates an app from an archive of `flynn export`, on this or another cluster.
 
-use controller_api::{App, Artifact, Formation, NewSchedule, ProcessCounts, Release, Route};
+use std::collections::BTreeMap;
+
+use controller_api::{
+    App, Artifact, Formation, NewSchedule, ProcessCounts, Release, Route, ScalingPolicy,
+};
 use kit_http::ErrorCode;
 use kit_ids::ArtifactId;
 
@@ -152,7 +156,26 @@ impl Import {
         }
         deploy::first(&self.controller, &self.app.name, &release, &counts, context).await?;
         self.add_schedules(context).await?;
+        self.add_scaling_policies(context).await?;
         Ok(count)
+    }
+
+    /// The app works without a policy, so one that this cluster rejects does not fail the import.
+    async fn add_scaling_policies(&self, context: &mut Context<'_>) -> Result<()> {
+        let policies: BTreeMap<String, ScalingPolicy> =
+            self.parts.json(archive::SCALING)?.unwrap_or_default();
+        for (name, policy) in &policies {
+            let result = self.controller.set_scaling_policy(&self.app.name, name, policy).await;
+            let reason = match result.map_err(Error::from) {
+                Ok(_) => continue,
+                Err(error) if error.is_missing() => "this cluster is too old for it".to_owned(),
+                Err(error) => error.plain().description(),
+            };
+            context.stderr(format!(
+                "warning: the scaling policy of {name} is not imported: {reason}"
+            ))?;
+        }
+        Ok(())
     }
 
     /// Creates the schedules that commands had added, and warns that the copy runs them too.

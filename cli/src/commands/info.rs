@@ -128,11 +128,11 @@ fn details(info: &AppInfo) -> String {
     if let Some(problem) = &info.unbuilt_push {
         rows("Last push:", vec![problem.clone()]);
     }
-    let processes = info.processes.iter();
-    rows(
-        "Processes:",
-        processes.map(|(name, jobs)| format!("{name}={} ({} up)", jobs.desired, jobs.up)).collect(),
-    );
+    let processes = info.processes.iter().map(|(name, jobs)| match jobs.sleeping {
+        true => format!("{name} (sleeping)"),
+        false => format!("{name}={} ({} up)", jobs.desired, jobs.up),
+    });
+    rows("Processes:", processes.collect());
     let resource = |resource: &ResourceSummary| match resource.shared_with.join(", ").as_str() {
         "" => describe_resource(resource),
         apps => format!("{} (shared with {apps})", describe_resource(resource)),

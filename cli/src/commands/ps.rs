@@ -53,7 +53,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         let ids: String = jobs.iter().map(|job| format!("{}\n", shown_id(job))).collect();
         return context.print(&ids);
     }
-    context.print(&table(&jobs, args.command).render())
+    context.print(&table(&jobs, args.command).render())?;
+    super::scale::note_sleeping(&controller, &app, context).await
 }
 
 impl Args {

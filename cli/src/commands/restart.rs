@@ -25,6 +25,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     for warning in &restart.warnings {
         context.stderr(format!("warning: {warning}"))?;
     }
+    // Restarting a sleeping app only wakes it, which the warning has said.
+    if restart.jobs.is_empty() && !restart.warnings.is_empty() {
+        return deploy::finish(&controller, &app, &deployment, context).await;
+    }
     let old_jobs = async || -> Result<Vec<Job>> {
         let mut jobs = controller.jobs(&app).await?;
         jobs.retain(|job| job.uuid.as_ref().is_some_and(|uuid| restart.jobs.contains(uuid)));

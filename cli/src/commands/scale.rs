@@ -1,5 +1,6 @@
-//! `flynn scale`: shows and sets the number of jobs per process type.
+//! `flynn scale`: shows and sets the number of jobs per process type, and the policies that change it.
 
+mod policy;
 mod progress;
 mod request;
 mod wait;
@@ -7,6 +8,7 @@ mod wait;
 use std::collections::BTreeMap;
 
 use controller_api::{Formation, ProcessCounts, Release, ScaleRequest};
+pub(super) use policy::note_sleeping;
 use progress::Progress;
 use request::Request;
 
@@ -15,9 +17,13 @@ use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Show or change how many jobs of each process type run
+/// Show or change how many jobs of each process type run, and when they sleep or autoscale
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn scale [-n] [-r <release>] [-a] [--json] [<type>=<spec>...]")]
+#[command(override_usage = "flynn scale [-n] [-r <release>] [-a] [--json] [<type>=<spec>...]\n\
+    flynn scale <type> --sleep-after (<duration> | off)\n\
+    flynn scale <type> [--min <count>] [--max <count>] [--target-requests <count>] [--target-cpu <percent>]\n\
+    flynn scale <type> --no-autoscale\n\
+    flynn scale --status [--json]")]
 pub(crate) struct Args {
     /// Do not wait for scaling to complete
     #[arg(short = 'n', long)]
@@ -31,11 +37,22 @@ pub(crate) struct Args {
     /// Print JSON
     #[arg(long, conflicts_with = "specs")]
     json: bool,
+    /// Show which process types sleep or autoscale, and the latest decisions with their reasons
+    #[arg(long, conflicts_with_all = ["all", "release", "no_wait", "specs"])]
+    status: bool,
+    #[command(flatten)]
+    policy: policy::Options,
     /// TYPE=COUNT, TYPE+COUNT or TYPE-COUNT; with required host tags: TYPE=COUNT,KEY=VALUE
     specs: Vec<String>,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if args.status {
+        return policy::status(args.json, context).await;
+    }
+    if !args.policy.is_empty() {
+        return policy::change(&args.policy, &args.specs, context).await;
+    }
     if args.all && args.release.is_some() {
         return Err(Error::verbatim("ERROR: Can't use --all in combination with --release"));
     }
@@ -60,6 +77,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         current = desired_counts(&controller, &app, &release).await?;
     }
     let request = Request::parse(&args.specs, &release, &current)?;
+    policy::warn_if_autoscaled(&controller, &app, &request.counts, context).await?;
     change(&controller, &app, &release, request, !args.no_wait, context).await
 }
 
@@ -101,7 +119,8 @@ async fn show(
         let processes = Some(all.map(|(name, count)| (name.clone(), count)).collect());
         return context.json(&Formation { processes, release: Some(id.clone()), ..formation });
     }
-    context.stdout(listed(all))
+    context.stdout(listed(all))?;
+    note_sleeping(controller, app, context).await
 }
 
 fn listed<'a>(counts: impl Iterator<Item = (&'a String, u32)>) -> String {

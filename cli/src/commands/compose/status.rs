@@ -70,6 +70,7 @@ fn state(service: &ComposeService) -> String {
     let has_no_jobs = matches!(service.state, AppState::Empty | AppState::Stopped);
     match service.kind {
         _ if service.is_orphan => "orphan".to_owned(),
+        _ if has_no_jobs && service.jobs.sleeping => "sleeping".to_owned(),
         ComposeServiceKind::Job if has_no_jobs => "runs once".to_owned(),
         ComposeServiceKind::Database if has_no_jobs => "managed".to_owned(),
         ComposeServiceKind::Job | ComposeServiceKind::Database | ComposeServiceKind::Service => {

@@ -1,0 +1,63 @@
+//! Durations and autoscaling policies as users read and write them, in the CLI and the dashboard alike.
+
+use std::fmt;
+
+use crate::Autoscale;
+
+const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)];
+
+/// The seconds in a positive duration such as `90`, `15m`, `2h30m` or `7d`.
+pub fn parse_duration(text: &str) -> Option<u32> {
+    let seconds = |part: &str| {
+        let with_unit = |(unit, size): (char, u32)| Some((part.strip_suffix(unit)?, size));
+        let (digits, size) = UNITS.into_iter().find_map(with_unit).unwrap_or((part, 1));
+        digits.parse::<u32>().ok()?.checked_mul(size)
+    };
+    let mut parts = text.split_inclusive(UNITS.map(|(unit, _)| unit));
+    let total = parts.try_fold(0_u32, |total, part| total.checked_add(seconds(part)?));
+    total.filter(|total| *total > 0)
+}
+
+/// Whole seconds in the notation that [`parse_duration`] reads.
+pub fn format_duration(span: std::time::Duration) -> String {
+    let (mut rest, mut text) = (span.as_secs(), String::new());
+    for (unit, size) in UNITS {
+        let count = rest / u64::from(size);
+        rest %= u64::from(size);
+        if count > 0 || (size == 1 && text.is_empty()) {
+            text += &format!("{count}{unit}");
+        }
+    }
+    text
+}
+
+impl fmt::Display for Autoscale {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let plural = |count: u32| if count == 1 { "" } else { "s" };
+        let targets = [
+            self.requests.map(|count| format!("{count} concurrent request{}", plural(count))),
+            self.cpu.map(|percent| format!("{percent}% CPU")),
+        ];
+        let targets = Vec::from_iter(targets.into_iter().flatten()).join(" or ");
+        write!(f, "{} to {} job{}, at {targets} per job", self.min, self.max, plural(self.max))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn durations_are_parsed_as_they_are_formatted() {
+        for (text, seconds) in [("10s", 10), ("1m30s", 90), ("2h30m", 9000), ("30d", 2_592_000)] {
+            assert_eq!(parse_duration(text), Some(seconds));
+            assert_eq!(format_duration(Duration::from_secs(seconds.into())), text);
+        }
+        assert_eq!(parse_duration("90"), Some(90));
+        for text in ["", "0", "m", "-5m", "1.5h", "5 m", "5ms", "1w", "50000d"] {
+            assert_eq!(parse_duration(text), None, "{text}");
+        }
+    }
+}
