@@ -80,6 +80,7 @@ const APP: Table = &[
         ]),
         ("Metrics", "chart", &[
             ("/metrics", "Charts", Viewer, "operating/monitoring"),
+            ("/scaling", "Scaling", Viewer, "guide/scaling"),
             ("/alerts", "Alerts", Viewer, "operating/alerts"),
         ]),
         ("Commands", "terminal", &[

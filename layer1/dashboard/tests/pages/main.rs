@@ -14,6 +14,7 @@ mod projects;
 mod redeploy;
 mod rendering;
 mod repository;
+mod scaling;
 mod shell;
 mod sso;
 mod variables;

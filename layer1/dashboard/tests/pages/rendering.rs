@@ -23,6 +23,7 @@ const FOR_VIEWERS: &[&str] = &[
     "/apps/shop/metrics",
     "/apps/shop/previews",
     "/apps/shop/repository",
+    "/apps/shop/scaling",
     "/apps/shop/schedules",
     "/apps/shop/settings",
     "/clients",

@@ -68,10 +68,13 @@ async fn show(page: Page, Query(selection): Query<Selection>) -> View {
     let (list, of_system) = tokio::join!(page.api.app_statuses(&filter), of_system);
     let list = list?;
     let row = |status: AppStatus| Row {
-        badge: super::state_badge(status.state),
+        badge: super::app_badge(status.state, status.jobs),
         link: links::of_app(&page.site.config, &status),
         summary: match status.problems.first() {
             Some(problem) => problems::title(problem),
+            None if status.jobs.desired == 0 && status.jobs.sleeping => {
+                "Starts at the next request".to_owned()
+            }
             None if status.jobs.desired == 0 => String::new(),
             None if status.state != AppState::Starting => ui::plural(status.jobs.up, "job"),
             None => format!("{} of {} up", status.jobs.up, ui::plural(status.jobs.desired, "job")),

@@ -17,12 +17,13 @@ mod processes;
 mod release;
 mod remembered;
 mod rollback;
+mod scaling;
 mod settings;
 mod source;
 mod summary;
 
 use axum::Router;
-use controller_api::AppState;
+use controller_api::{AppState, ProcessSummary};
 
 pub(super) use self::links::login_command;
 pub(super) use self::remembered::Remembered;
@@ -41,6 +42,7 @@ pub(super) fn routes() -> Routes {
         overview::routes(),
         processes::routes(),
         rollback::routes(),
+        scaling::routes(),
         settings::routes(),
     ];
     routes.into_iter().fold(Router::new(), Router::merge)
@@ -49,6 +51,14 @@ pub(super) fn routes() -> Routes {
 /// A path below the app's.
 fn app_path(app: &str, rest: &str) -> String {
     format!("/apps/{}{rest}", ui::segment(app))
+}
+
+/// A sleeping app has no jobs, but serves requests.
+pub(super) fn app_badge(state: AppState, jobs: ProcessSummary) -> Badge {
+    match state == AppState::Stopped && jobs.sleeping {
+        true => Tone::Neutral.badge("Sleeping"),
+        false => state_badge(state),
+    }
 }
 
 pub(super) fn state_badge(state: AppState) -> Badge {

@@ -70,6 +70,7 @@ impl OverviewPage {
     fn stopped_process(&self) -> Option<&Process> {
         let is_stopped = self.has_code()
             && self.status.jobs.desired == 0
+            && !self.status.jobs.sleeping
             && self.status.state != AppState::Deploying;
         let scalable = self.processes.iter().flatten().filter(|process| process.is_scalable);
         scalable.min_by_key(|process| process.name != "web").filter(|_| is_stopped)
@@ -106,7 +107,7 @@ async fn show(page: AppPage) -> View {
     let config = &page.site.config;
     let domain = |route: &RouteSummary| (route.to_string(), links::of_route(config, route));
     render(&OverviewPage {
-        badge: super::state_badge(status.state),
+        badge: super::app_badge(status.state, status.jobs),
         link: links::of_app(config, &status),
         problems: problems::explain_all(&page, &release, &status.problems).await,
         domains: status.routes.iter().rev().take(DOMAINS).map(domain).collect(),

@@ -3,8 +3,8 @@
 use axum::Router;
 use axum::extract::Path;
 use controller_api::{
-    AppInfo, Client, Job, JobState, MAX_PROCESS_COUNT, ProcessCounts, Release, ResourceKind,
-    ScaleRequest, Timestamp,
+    AppInfo, Client, Job, JobState, MAX_PROCESS_COUNT, ProcessCounts, ProcessSummary, Release,
+    ResourceKind, ScaleRequest, Timestamp,
 };
 use kit_http::routing::post;
 
@@ -34,6 +34,7 @@ pub(super) struct Process {
     /// False for the group of all other jobs.
     pub(super) is_scalable: bool,
     pub(super) desired: u32,
+    pub(super) is_sleeping: bool,
     pub(super) badge: Badge,
     /// Its limits per job.
     pub(super) size: String,
@@ -86,14 +87,8 @@ pub(super) fn list(
             name: name.clone(),
             is_scalable: true,
             desired: counts.desired,
-            badge: match (counts.up, counts.desired) {
-                (0, 0) => Tone::Neutral.badge("Stopped"),
-                (up, desired) if up > desired => Tone::Success.badge(format!("{up} up")),
-                (up, desired) if up == desired => {
-                    Tone::Success.badge(format!("{up} of {desired} up"))
-                }
-                (up, desired) => Tone::Warning.badge(format!("{up} of {desired} up")),
-            },
+            is_sleeping: counts.sleeping,
+            badge: badge(*counts),
             size: memory
                 .zip(cpu)
                 .map(|(memory, cpu)| format!("{memory} and {cpu} CPU per job"))
@@ -110,6 +105,7 @@ pub(super) fn list(
             name: "Other jobs".to_owned(),
             is_scalable: false,
             desired: 0,
+            is_sleeping: false,
             badge: Tone::Neutral.badge(jobs.len() + unlisted),
             size: "Builds, scheduled runs and one-off commands".to_owned(),
             has_volumes: false,
@@ -118,6 +114,16 @@ pub(super) fn list(
         });
     }
     processes
+}
+
+pub(super) fn badge(counts: ProcessSummary) -> Badge {
+    match (counts.up, counts.desired) {
+        _ if counts.sleeping => Tone::Neutral.badge("Sleeping"),
+        (0, 0) => Tone::Neutral.badge("Stopped"),
+        (up, desired) if up > desired => Tone::Success.badge(format!("{up} up")),
+        (up, desired) if up == desired => Tone::Success.badge(format!("{up} of {desired} up")),
+        (up, desired) => Tone::Warning.badge(format!("{up} of {desired} up")),
+    }
 }
 
 /// Millicores as a number of CPUs.

@@ -8,7 +8,7 @@ mod view;
 
 use controller_api::{AppState, ComposeAction, ComposeOperation, ComposeProject, Role};
 
-use super::apps::state_badge;
+use super::apps::{app_badge, state_badge};
 use crate::error::{Error, Result};
 use crate::page::{AppPage, Page};
 use crate::ui::{self, Badge, Command, Tone};
@@ -68,14 +68,14 @@ fn badge(project: &ComposeProject) -> Badge {
         }
         (Some(_), None) => {
             let services = project.services.iter().filter(|service| !service.is_orphan);
-            let worst = services.map(|service| state_badge(service.state)).min_by_key(|it| it.tone);
+            let worst = services.map(|it| app_badge(it.state, it.jobs)).min_by_key(|it| it.tone);
             worst.unwrap_or_else(|| state_badge(AppState::Empty))
         }
     }
 }
 
 fn is_stopped(project: &ComposeProject) -> bool {
-    project.services.iter().all(|service| service.jobs.desired == 0)
+    project.services.iter().all(|service| service.jobs.desired == 0 && !service.jobs.sleeping)
 }
 
 /// A service's URL with the routers' port. `None` for TCP routes and wildcards, which a browser cannot open.

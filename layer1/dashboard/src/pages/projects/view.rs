@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::gallery;
 use crate::Routes;
 use crate::page::{Page, View, render};
-use crate::pages::apps::state_badge;
+use crate::pages::apps::app_badge;
 use crate::ui::{self, Badge, Command, Tone};
 
 pub(super) fn routes() -> Routes {
@@ -103,7 +103,7 @@ fn service_badge(service: &ComposeService) -> Badge {
         _ if service.is_orphan => Tone::Neutral.badge("No longer in the file"),
         ComposeServiceKind::Job if has_no_jobs => Tone::Neutral.badge("Runs once"),
         ComposeServiceKind::Job | ComposeServiceKind::Database | ComposeServiceKind::Service => {
-            state_badge(service.state)
+            app_badge(service.state, service.jobs)
         }
     }
 }
