@@ -14,6 +14,7 @@ mod network;
 pub mod overlay;
 mod random;
 pub mod registry;
+pub mod scaling;
 mod seeds;
 pub mod stand_ins;
 mod trace;

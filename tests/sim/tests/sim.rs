@@ -26,6 +26,11 @@ fn chain() {
 }
 
 #[test]
+fn scaling() {
+    explore("scaling", 0..40, sim::scaling::run);
+}
+
+#[test]
 fn stand_ins_for_one_server() {
     explore("stand_ins_for_one", 0..40, |seed, trace| sim::stand_ins::run(1, seed, trace));
 }

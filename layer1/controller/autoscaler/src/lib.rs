@@ -1,1 +1,15 @@
-//! Decisions about scale: autoscaling, sleeping and waking.
+//! Decisions about scale. A [`Scaler`] observes one process type about once a second, and returns what its [`Policy`]
+//! requires.
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+mod policy;
+mod scaler;
+#[cfg(test)]
+mod tests;
+mod traffic;
+mod window;
+
+pub use policy::{Autoscale, Policy, PolicyError};
+pub use scaler::{Decision, Process, Reason, SCALE_DOWN_DELAY, Scaler, WakeReason};
+pub use traffic::{Load, REPORT_LIFETIME, Report, Traffic};
