@@ -34,8 +34,12 @@ pub struct AppInfo {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ProcessSummary {
+    /// Without the jobs of a sleeping process type.
     pub desired: u32,
     pub up: u32,
+    /// Whether it sleeps until its next request. In a sum, whether any process type does.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sleeping: bool,
 }
 
 /// A resource without its credentials.

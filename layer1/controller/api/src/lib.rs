@@ -64,9 +64,12 @@ mod release_change;
 mod resource;
 pub mod resource_variables;
 mod restart;
+mod restart_after;
 mod rollback;
 mod route_check;
 mod run_settings;
+mod scaling;
+mod scaling_text;
 mod schedule;
 mod service;
 mod shared_variable;
@@ -79,6 +82,7 @@ pub mod tunnel;
 mod variable_name;
 mod variables;
 mod volume;
+mod volume_move;
 mod volume_name;
 mod wildcard;
 mod wire;
@@ -210,11 +214,17 @@ pub use release::{
 pub use release_change::{EnvChange, LimitsChange, ProcessEnvChange, ReleaseChange, VolumesChange};
 pub use resource::{CopyRequest, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq};
 pub use restart::{Restart, RestartRequest, RestartStep};
+pub use restart_after::{
+    DEFAULT_RESTART_AFTER, MAX_RESTART_AFTER, META_RESTART_AFTER, UNHEALTHY_PREFIX,
+    parse_restart_after,
+};
 pub use rollback::{CodeChange, Rollback, RollbackPreview, VariableChange, VariableEffect};
 pub use route_check::{DnsRecord, DnsState, RouteCheck};
 pub use run_settings::{
     CommandCheck, META_RUN_SETTINGS, RunSetting, RunSettings, RunSettingsChange,
 };
+pub use scaling::{AppScaling, Autoscale, ProcessScaling, ScalingDecision, ScalingPolicy};
+pub use scaling_text::{format_duration, parse_duration};
 pub use schedule::{
     Concurrency, META_CRON, NewRun, NewSchedule, Run, RunState, Schedule, short_id,
 };
@@ -233,7 +243,10 @@ pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use trust::{NewTrustRule, TokenExchange, TrustRule};
 pub use variable_name::check_variable_name;
 pub use variables::Variable;
-pub use volume::{OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType};
+pub use volume::{
+    META_VOLUME_ORIGIN, OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType,
+};
+pub use volume_move::{MoveStep, MovedVolume, NewVolumeMove, VolumeMove};
 pub use volume_name::{VolumeError, VolumeName, parse_volume_size};
 pub use wildcard::{
     DNS_CLOUDFLARE, DNS_HOOK, DNS_RFC2136, DnsProviderSettings, WildcardCertificate, WildcardStatus,

@@ -45,6 +45,7 @@ pub(crate) async fn delete_all(controller: &Controller, app: &App, id: &AppId) -
     let mut change = Change::begin(&mut client).await?;
     // A route that was added meanwhile would outlive the app, and publish a later app with the same name.
     deleted_routes.extend(routes::delete_all_in(&mut change, id).await?);
+    store::scaling::delete_all_of(&mut change, id).await?;
     let deleted_releases = delete_releases(&mut change, app, id).await?;
     let deletion = AppDeletion {
         app: Some(id.clone()),

@@ -12,6 +12,7 @@ use kit_ids::DeploymentId;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::apps::autoscaling::changes;
 use crate::apps::{fields, formations, protection, releases, sizes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -108,6 +109,8 @@ pub(crate) async fn start_after(
             releases::rules::startable(release)?;
             releases::kept::keep_first(change, app, release, &requested).await?;
         }
+        // The old release serves requests during the deployment, and again if it fails.
+        changes::wake(change, &store::apps::id(app)?, None, "the app is being deployed").await?;
         let status = DeploymentStatus::Pending;
         let mut deployment = insert(change, app, release, status, Some(&wanted), !runs).await?;
         if let Some(job) = command {

@@ -34,12 +34,15 @@ pub(crate) async fn get(
     };
     let (desired, _) = store::desired::of_app(&db, &app).await?;
     let up = store::app_info::jobs_up(&db, &id).await?;
+    let policies = store::scaling::processes(&db, Some(&id)).await?;
     let mut processes = BTreeMap::new();
     for name in release.iter().flat_map(|release| release.processes.keys()) {
         let desired = desired.processes.get(name).copied().unwrap_or(0);
         if desired > 0 || !NOT_SCALED.contains(&name.as_str()) {
             let up = up.get(name).copied().unwrap_or(0);
-            processes.insert(name.clone(), ProcessSummary { desired, up });
+            let sleeping = policies.iter().any(|it| it.name == *name && it.is_asleep());
+            let desired = if sleeping { 0 } else { desired };
+            processes.insert(name.clone(), ProcessSummary { desired, up, sleeping });
         }
     }
     let mut volumes = store::volumes::of_app(&db, &id).await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod artifacts;
 pub(crate) mod authorize;
+pub(crate) mod autoscaling;
 pub(crate) mod blob_storage;
 pub(crate) mod certificate_orders;
 pub(crate) mod cron;

@@ -13,7 +13,8 @@ use crate::error::Result;
 const SELECTED: &str = "selected AS (SELECT id AS app_id, release_id FROM apps WHERE id = ANY($1::text[]::uuid[])), \
      wanted AS (SELECT app_id, release_id, key AS type, value::int AS count \
        FROM selected JOIN formations USING (app_id, release_id), jsonb_each_text(nullif(processes, 'null')) \
-       WHERE deleted_at IS NULL AND value::int > 0)";
+       WHERE deleted_at IS NULL AND value::int > 0 \
+         AND (app_id, key) NOT IN (SELECT app_id, type FROM scaling_policies WHERE sleeping))";
 
 #[derive(Default)]
 pub(crate) struct Facts {
@@ -34,6 +35,7 @@ pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, F
            app_id IN (SELECT app_id FROM builds WHERE finished_at IS NULL \
              UNION ALL SELECT app_id FROM deployments WHERE finished_at IS NULL) AS is_deploying, \
            app_id IN (SELECT app_id FROM maintenance WHERE since IS NOT NULL) AS in_maintenance, \
+           app_id IN (SELECT app_id FROM scaling_policies WHERE sleeping) AS sleeping, \
            coalesce((SELECT max(finished_at) FROM deployments WHERE new_release_id = selected.release_id \
              AND status = 'complete' AND restart IS NULL), releases.created_at) AS deployed_at \
          FROM selected \
@@ -46,7 +48,11 @@ pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, F
     let read = |row: &Row| {
         let count = |column| row.try_get(column).map(i32::unsigned_abs);
         let facts = Facts {
-            jobs: ProcessSummary { desired: count("desired")?, up: count("up")? },
+            jobs: ProcessSummary {
+                desired: count("desired")?,
+                up: count("up")?,
+                sleeping: row.try_get("sleeping")?,
+            },
             has_code: row.try_get("has_code")?,
             is_deploying: row.try_get("is_deploying")?,
             in_maintenance: row.try_get("in_maintenance")?,

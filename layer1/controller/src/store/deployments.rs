@@ -175,6 +175,9 @@ pub(crate) async fn finish(
          requests = $3 WHERE id = $1::text::uuid AND finished_at IS NULL";
     let requests = deployment.requests.map(Jsonb);
     execute(change.tx(), query, &[&id, &status.as_str(), &requests]).await?;
+    if let Some(app) = &deployment.app {
+        super::scaling::restart_idle_time(change, app).await?;
+    }
     let detail = EventDetail { error, job: None };
     announce(change, deployment, status, Op::Update, &detail)
 }

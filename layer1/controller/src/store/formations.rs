@@ -12,8 +12,13 @@ use super::{
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, processes, tags, created_at, \
-     updated_at, deleted_at, (SELECT restart_step FROM deployments WHERE deployments.app_id = formations.app_id \
+     updated_at, deleted_at, ARRAY(SELECT policy.type FROM scaling_policies AS policy \
+       JOIN apps AS owner ON owner.id = policy.app_id WHERE policy.sleeping \
+       AND policy.app_id = formations.app_id AND owner.release_id = formations.release_id) AS sleeping, \
+     (SELECT restart_step FROM deployments WHERE deployments.app_id = formations.app_id \
        AND new_release_id = formations.release_id AND finished_at IS NULL) AS restart_step, \
+     EXISTS (SELECT 1 FROM deployments WHERE deployments.app_id = formations.app_id \
+       AND finished_at IS NULL) AS deploying, \
      (SELECT jsonb_agg(uuid) FROM jobs WHERE jobs.release_id = formations.release_id AND state = 'stopping' \
        AND EXISTS (SELECT 1 FROM deployments WHERE new_release_id = jobs.release_id \
          AND status = 'complete' AND restart -> 'jobs' ? uuid::text)) AS replaced";
@@ -156,7 +161,7 @@ async fn complete(db: &impl Db, partials: Vec<Partial>) -> Result<Vec<ExpandedFo
 
 /// Adds the apps and pending requests. The scheduler requests all formations in every round, so the number of queries
 /// is constant. They belong together: `db` is a snapshot. The formations of held apps get no counts, so that no
-/// scheduler starts their jobs.
+/// scheduler starts their jobs, and a sleeping process type gets a count of zero.
 async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {
     let ids =
         |column| found.iter().map(|row| row.try_get(column)).collect::<Result<Vec<&str>, _>>();
@@ -165,7 +170,13 @@ async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {
     let mut pending = scale_requests::pending(db, &release_ids).await?;
     let is_held = super::hold::is_held(db).await?;
     let expand = |row: &Row| {
-        let formation = from_row(row)?;
+        let mut formation = from_row(row)?;
+        let sleeping: Vec<String> = row.try_get("sleeping")?;
+        for (_, count) in
+            formation.processes.iter_mut().flatten().filter(|(name, _)| sleeping.contains(name))
+        {
+            *count = 0;
+        }
         let key = (rows::text(row, "app_id")?, rows::text(row, "release_id")?);
         let app = apps.get(&key.0).ok_or(Error::NotFound)?;
         let has_jobs = formation.processes.iter().flatten().any(|(_, count)| *count > 0);
@@ -180,6 +191,7 @@ async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {
             deleted: rows::maybe_time(row, "deleted_at")?.is_some(),
             pending_scale_request: pending.remove(&key).filter(|_| may_run),
             restart_step: restart_step(row)?,
+            deploying: row.try_get("deploying")?,
         };
         Ok(Partial { release: key.1, formation })
     };

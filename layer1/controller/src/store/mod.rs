@@ -78,6 +78,7 @@ pub(crate) mod routes;
 pub(crate) mod rows;
 pub(crate) mod runs;
 pub(crate) mod scale_requests;
+pub(crate) mod scaling;
 pub(crate) mod schedules;
 pub(crate) mod services;
 pub(crate) mod sharing;
@@ -88,6 +89,7 @@ pub(crate) mod tokens;
 pub(crate) mod trust_rules;
 pub(crate) mod users;
 pub(crate) mod variables;
+pub(crate) mod volume_moves;
 pub(crate) mod volumes;
 pub(crate) mod wildcards;
 
@@ -158,6 +160,9 @@ pub const MIGRATIONS: Migrations = &[
     ("V47__variables", include_str!("../../migrations/V47__variables.sql")),
     ("V48__oidc", include_str!("../../migrations/V48__oidc.sql")),
     ("V49__wildcard_certificate", include_str!("../../migrations/V49__wildcard_certificate.sql")),
+    ("V50__scaling", include_str!("../../migrations/V50__scaling.sql")),
+    ("V51__volume_moves", include_str!("../../migrations/V51__volume_moves.sql")),
+    ("V52__route_compression", include_str!("../../migrations/V52__route_compression.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

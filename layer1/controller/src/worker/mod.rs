@@ -5,6 +5,7 @@
 //! expire. Tasks are level-triggered: a worker that takes one over reads the current state and continues from there.
 
 mod ages;
+mod autoscaling;
 mod chain;
 mod cleanup;
 mod compose;
@@ -23,6 +24,7 @@ mod requests;
 mod status;
 mod traffic;
 mod view;
+mod volume_move;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -187,6 +189,13 @@ impl Worker {
         let (discoverd, interval) = (config.discoverd.clone(), config.alert_interval);
         Alerter { pool: pool.clone(), discoverd, interval, rounds: rounds.clone() }.start(tasks);
         Runner::start(pool.clone(), config.discoverd.clone(), rounds.clone(), tasks);
+        if let Some(discoverd) = config.discoverd.clone() {
+            // Long tasks can occupy the worker's own connections, and must not delay a wake.
+            let (pool, events) = (self.0.controller.pool().clone(), notifications.clone());
+            let scaler =
+                autoscaling::Autoscaler { pool, discoverd, rounds: rounds.clone(), events };
+            tasks.spawn_until_stop("autoscaling", Box::pin(scaler.run(tasks.clone())));
+        }
     }
 
     /// Certificates have a queue of their own, since the CA may take minutes.
@@ -245,6 +254,7 @@ impl Worker {
             Task::DomainMigration => domain_migration::perform(self, claim).await,
             Task::Compose { id } => Box::pin(compose::perform(self, claim, id)).await,
             Task::Operation { id } => Box::pin(operation::perform(self, claim, id)).await,
+            Task::VolumeMove { id } => Box::pin(volume_move::perform(self, claim, id)).await,
         }
     }
 

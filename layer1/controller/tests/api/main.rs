@@ -12,6 +12,7 @@ mod apps;
 mod audit;
 mod authorization;
 mod authorize;
+mod autoscaling;
 mod backup;
 mod bad_input;
 mod build_tokens;

@@ -357,7 +357,9 @@ async fn route_report(
 ) -> RouteReport {
     let app = route.parent_ref.rsplit('/').next().and_then(|id| names.get(id));
     let app = app.cloned().unwrap_or_default();
-    let desired = services.expected(&app, &route.service);
+    // A sleeping app is neither down nor scaled to zero.
+    let desired =
+        services.expected(&app, &route.service).filter(|count| *count > 0 || !route.sleeps);
     let (backends, addresses) =
         tokio::join!(instances(registry, &route.service), addresses(&route.domain));
     let backends = backends.map(|found| found.len());

@@ -1,10 +1,12 @@
-//! Requests for formations and scale requests.
+//! Requests for formations, scale requests and scaling policies.
 
 use kit_http::ClientError;
 use kit_ids::ReleaseId;
 
 use super::{Client, path};
-use crate::{ExpandedFormation, Formation, ScaleRequest};
+use crate::{
+    AppScaling, ExpandedFormation, Formation, ProcessScaling, ScaleRequest, ScalingPolicy,
+};
 
 impl Client {
     pub async fn formations(&self, app: &str) -> Result<Vec<Formation>, ClientError> {
@@ -75,6 +77,21 @@ impl Client {
         request: &ScaleRequest,
     ) -> Result<ScaleRequest, ClientError> {
         self.http.put_json(&path(&["apps", app, "scale", release.as_str()]), request).await
+    }
+
+    /// The app's scaling policies and their latest decisions.
+    pub async fn scaling(&self, app: &str) -> Result<AppScaling, ClientError> {
+        self.http.get_json(&path(&["apps", app, "scaling"])).await
+    }
+
+    /// Replaces the scaling policy of a process type. An empty policy removes it.
+    pub async fn set_scaling_policy(
+        &self,
+        app: &str,
+        process_type: &str,
+        policy: &ScalingPolicy,
+    ) -> Result<ProcessScaling, ClientError> {
+        self.http.put_json(&path(&["apps", app, "scaling", process_type]), policy).await
     }
 }
 

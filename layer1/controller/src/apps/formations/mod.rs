@@ -1,5 +1,5 @@
 //! Formations: how many jobs of each process type of a release should run. They change only through scale
-//! requests (`scaling`).
+//! requests (`scaling`) and scaling policies (`apps::autoscaling`).
 
 pub(crate) mod scaling;
 mod stream;

@@ -1,5 +1,5 @@
-//! Scale requests: formations change in no other way. A request cancels all earlier ones of its formation,
-//! takes effect at once, and is complete when the scheduler reports so.
+//! Scale requests, by which users and deployments change formations. A request cancels all earlier ones of its
+//! formation, takes effect at once, and is complete when the scheduler reports so.
 //!
 //! During a deployment only the worker changes the app's formations. A request for the old or the new release is
 //! then deferred: it changes the deployment's desired counts, and the worker completes it.
@@ -14,6 +14,7 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::Client;
 use serde_json::Value;
 
+use crate::apps::autoscaling::changes;
 use crate::apps::protection::scaling as protection;
 use crate::apps::{fields, formations, releases, sizes};
 use crate::error::{Error, Result};
@@ -113,10 +114,16 @@ pub(crate) async fn submit(
     if let Some(counts) = request.wanted_processes() {
         audit::note("processes", counts);
     }
+    let named = Vec::from_iter(
+        request.wanted_processes().into_iter().flat_map(ProcessCounts::keys).cloned(),
+    );
     let created = match deployment {
         Some(deployment) => defer(&mut change, &deployment, app, release, request).await?,
         None => add_in(&mut change, app, release, request, kind, ScaleOrigin::User).await?,
     };
+    if locked.release.as_ref() == Some(&id) {
+        changes::wake(&mut change, app, Some(named.as_slice()), "it was scaled").await?;
+    }
     crate::apps::quotas::check_memory(&change, app, memory).await?;
     change.commit().await?;
     Ok(created)

@@ -82,11 +82,14 @@ async fn existing(controller: &Controller, since: Timestamp) -> Result<Vec<(Part
 
 /// The formation an event is about, if it is about one.
 async fn changed(controller: &Controller, event: &Event) -> Result<Option<ExpandedFormation>> {
-    if event.object_type != Some(EventType::ScaleRequest) {
+    let is_decision =
+        event.object_type == Some(EventType::Scale) && event.data["decision"].is_string();
+    if event.object_type != Some(EventType::ScaleRequest) && !is_decision {
         return Ok(None);
     }
+    // Both events name the release in the same member.
     let Ok(request) = event.data_as::<ScaleRequest>() else { return Ok(None) };
-    let (Some(app), Some(release)) = (request.app, request.release) else { return Ok(None) };
+    let (Some(app), Some(release)) = (&event.app, request.release) else { return Ok(None) };
     let mut client = controller.client().await?;
     let client = kit_pg::snapshot(&mut client).await?;
     let found = store::formations::expanded(&client, app.as_str(), release.as_str()).await;

@@ -9,6 +9,7 @@ use controller_api::{
 };
 use kit_http::{ApiError, Json};
 
+use crate::apps::autoscaling::changes;
 use crate::error::{Error, Result, optional};
 use crate::request::JsonBody;
 use crate::state::Controller;
@@ -51,7 +52,10 @@ pub(crate) async fn post(
             || job.uuid == uuid
     };
     let jobs: Vec<&Job> = running.iter().filter(is_target).collect();
-    if jobs.is_empty() {
+    // Nothing sleeps during a deployment. Waking gives a process type new jobs, as a restart would.
+    let mut woken = changes::wake(&mut change, &id, None, "the app is being restarted").await?;
+    woken.retain(|name| target.is_empty() || *name == target);
+    if jobs.is_empty() && woken.is_empty() {
         let job = optional(store::jobs::resolve(change.tx(), &id, &target).await)?;
         return Err(no_target(&target, job.as_ref(), &release, &running));
     }
@@ -61,7 +65,9 @@ pub(crate) async fn post(
     let skipped = release
         .processes
         .keys()
-        .filter(|name| target.is_empty() && is_wanted(name) && !types.contains(name.as_str()));
+        .filter(|name| target.is_empty() && is_wanted(name) && !types.contains(name.as_str()))
+        .filter(|name| !woken.contains(name));
+    warnings.extend(woken.iter().map(|name| format!("{name} was sleeping, and is waking up")));
     warnings.extend(
         skipped.map(|name| format!("{name} has no running job to restart: see `flynn ps -a`")),
     );

@@ -139,6 +139,12 @@ pub(crate) async fn check_memory(
     Kind::Memory.check(change.tx(), app).await
 }
 
+/// The memory that the team of a locked app can still use. None without a memory quota.
+pub(crate) async fn free_memory(change: &Change<'_>, app: &AppId) -> Result<Option<u64>> {
+    let quota = lock(change.tx(), app).await?;
+    Ok(quota.and_then(|it| Some(it.limits.memory?.saturating_sub(it.usage.memory))))
+}
+
 async fn memory_quota(
     db: &impl GenericClient,
     app: &AppId,

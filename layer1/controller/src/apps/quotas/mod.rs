@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 pub(crate) use self::checks::{
     cancel_job, check_memory, check_moved_app, check_new_app, check_new_database,
-    check_next_database, check_planned, memory_of, reserve_job,
+    check_next_database, check_planned, free_memory, memory_of, reserve_job,
 };
 use crate::error::{Error, Result};
 use crate::identity::audit;

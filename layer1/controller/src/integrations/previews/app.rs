@@ -2,9 +2,10 @@
 //! private.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use access::{Grant, Role, Scope};
-use controller_api::{App, META_PREVIEW_FORK, META_PREVIEW_OF, Release, Route};
+use controller_api::{App, META_PREVIEW_FORK, META_PREVIEW_OF, Release, Route, ScalingPolicy};
 use kit_http::ApiError;
 use kit_pg::GenericClient;
 
@@ -16,6 +17,9 @@ use crate::request::check;
 use crate::state::Controller;
 use crate::store::change::Change;
 use crate::{apps, store};
+
+/// A private preview has no route that could wake it, and does not sleep.
+const SLEEP_AFTER: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn create(
     controller: &Controller,
@@ -58,6 +62,8 @@ pub(super) async fn create(
         route.drain_backends = true;
         env.insert("FLYNN_PREVIEW_DOMAIN".to_owned(), route.domain.clone());
         routes::create_in(controller, change, &id, route).await?;
+        let policy = ScalingPolicy { sleep_after: Some(SLEEP_AFTER.into()), autoscale: None };
+        store::scaling::set_policy(change, &id, "web", &policy).await?;
     }
     let release = Release { app_id: Some(id.clone()), env, ..Release::default() };
     let release = releases::create_in(change, &caller, &id, release, &Author::default()).await?;

@@ -27,6 +27,8 @@ pub(super) fn line(activity: &Activity) -> Option<Line> {
         of_job(&job, &release)?
     } else if activity.kind == EventType::App {
         data["notice"].as_str()?.to_owned()
+    } else if let Some(decision) = data["decision"].as_str() {
+        decision.to_owned()
     } else if activity.kind == EventType::Scale {
         of_scale(&DeprecatedScale::deserialize(data).ok()?, &release)?
     } else if activity.kind == EventType::Deployment {
@@ -93,7 +95,10 @@ fn of_job(job: &Job, release: &str) -> Option<String> {
         (JobState::Pending | JobState::Blocked, ..) => return None,
         (JobState::Starting, ..) => "is starting".to_owned(),
         (JobState::Up, ..) => "is up".to_owned(),
-        (JobState::Stopping, ..) => "is stopping".to_owned(),
+        (JobState::Stopping, ..) => match job.unhealthy_reason() {
+            Some(reason) => format!("is being restarted: {reason}"),
+            None => "is stopping".to_owned(),
+        },
         (_, Some(status), Some(reason)) => format!("exited with status {status}: {reason}"),
         (_, Some(status), None) => format!("exited with status {status}"),
         (_, None, Some(reason)) => format!("is down: {reason}"),

@@ -1,9 +1,10 @@
-//! Formations, scale requests, restarts and the settings of process types.
+//! Formations, scale requests, scaling policies, restarts and the settings of process types.
 
 use controller_api as api;
 use controller_api::Role::{Deployer, Viewer};
 
 use super::row::{Row, delete, get, patch, post, put};
+use crate::apps::autoscaling;
 use crate::apps::formations::{self, scaling};
 use crate::apps::processes::{ports, restart, settings};
 use crate::identity::auth::Rule::{App, Authenticated};
@@ -48,6 +49,12 @@ pub(super) fn rows() -> Vec<Row> {
             .note("States other than `pending` are for the scheduler.")
             .takes::<api::ScaleRequest>().limit(BodyLimit::LARGE)
             .returns::<api::ScaleRequest>(),
+        get("/apps/{app}/scaling", App(Viewer), autoscaling::get, "List scaling policies and their decisions")
+            .returns::<api::AppScaling>(),
+        put("/apps/{app}/scaling/{type}", App(Deployer), autoscaling::put, "Set a scaling policy")
+            .note("It replaces the process type's policy. An empty one removes it.")
+            .takes::<api::ScalingPolicy>()
+            .returns::<api::ProcessScaling>(),
         post("/apps/{app}/restart", App(Deployer), restart::post, "Restart jobs")
             .takes::<api::RestartRequest>()
             .extension(Decoding::Lenient)

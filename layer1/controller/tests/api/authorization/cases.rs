@@ -144,6 +144,8 @@ fn processes() -> Vec<Case> {
         case("PUT /apps/$app/processes/web/stop-timeout", Deployer)
             .body(r#"{"stop_timeout": 5000000000}"#),
         case("DELETE /apps/$app/processes/web/stop-timeout", Deployer),
+        case("GET /apps/$app/scaling", Viewer),
+        case("PUT /apps/$app/scaling/web", Deployer).body(r#"{"sleep_after": 900000000000}"#),
         case("PUT /apps/$app/processes/web/ports/udp/53", Deployer),
         case("DELETE /apps/$app/processes/web/ports/udp/54", Deployer),
         case("PATCH /apps/$app/processes/web/run", Deployer).body(r#"{"set": {"user": "www"}}"#),
@@ -293,6 +295,13 @@ fn volumes() -> Vec<Case> {
             .body(r#"{"size": 2147483648}"#),
         // The ID in the path is ignored.
         case("PUT /apps/$app/volumes/any/decommission", Admin).body(r#"{"id": "$volume"}"#),
+        // The cluster has one host.
+        case("POST /apps/$app/volume-moves", ClusterAdmin)
+            .body(r#"{"volume": "$volume"}"#)
+            .status(400),
+        case("GET /apps/$app/volume-moves", ClusterAdmin),
+        case("GET /apps/$app/volume-moves/$operation", ClusterAdmin),
+        case("POST /apps/$app/volume-moves/$operation/cancel", ClusterAdmin),
     ]
 }
 

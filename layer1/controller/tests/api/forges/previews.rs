@@ -105,6 +105,8 @@ async fn previews_are_isolated_limited_approved_and_deleted() {
         env("shop-pr-1").await,
         BTreeMap::from(want.map(|(name, value)| (name.to_owned(), value.to_owned())))
     );
+    let policy = api.scaling("shop-pr-1").await.unwrap().processes[0].policy;
+    assert_eq!(policy.sleep_after.unwrap().duration().as_secs(), 15 * 60);
     let routes = it.admin.get("/apps/shop-pr-1/routes").await.json();
     assert_eq!(
         (&routes[0]["domain"], &routes[0]["settings"]),

@@ -161,6 +161,11 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ),
     (
         "PUT",
+        "/apps/{app}/scaling/{type}",
+        Destructive(|app| vec![(app.path("/scaling/web"), json!({"sleep_after": 2_000_000_000}))]),
+    ),
+    (
+        "PUT",
         "/apps/{app}/maintenance",
         Destructive(|app| vec![(app.path("/maintenance"), json!({"enabled": true}))]),
     ),
@@ -174,6 +179,12 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps/{app}/volumes/resize", Safe("it refuses every system app")),
     ("POST", "/apps/{app}/volumes/restore", Safe("it only undoes a removal")),
     ("POST", "/apps/{app}/volumes/adopt", Safe("it refuses every system app")),
+    (
+        "POST",
+        "/apps/{app}/volume-moves",
+        Safe("it keeps the data, and refuses the controller's database"),
+    ),
+    ("POST", "/apps/{app}/volume-moves/{id}/cancel", Safe("it only undoes a move")),
     ("PUT", "/apps/{app}/volumes/{id}/decommission", Destructive(decommissions)),
     ("PUT", "/apps/{app}/access/{user}", Safe("only cluster admins have a role on system apps")),
     ("DELETE", "/apps/{app}/access/{user}", Safe("it only removes a grant")),
