@@ -126,7 +126,9 @@ fn volumes(dir: &Path, jobs: &[ActiveJob]) -> Vec<Use> {
     let mut uses: Vec<_> = entries(dir)
         .map(|path| {
             let id = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let user = users.get(&id).map_or("not in use", String::as_str);
+            let is_moved = id.starts_with(".move-");
+            let unused = if is_moved { "the source or the copy of a move" } else { "not in use" };
+            let user = users.get(&id).map_or(unused, String::as_str);
             Use { size: disk_use(&path), what: format!("volume {id}: {user}") }
         })
         .collect();

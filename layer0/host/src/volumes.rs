@@ -3,6 +3,7 @@
 //! own (`volumes/disk.rs`).
 
 mod disk;
+pub(crate) mod moves;
 mod pack;
 mod resize;
 mod transfer;
@@ -13,7 +14,8 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
 
-use host_api::{Timestamp, VolumeEvent, VolumeEventKind, VolumeInfo};
+use host_api::{Timestamp, VolumeEvent, VolumeEventKind, VolumeInfo, VolumeMoveState};
+use kit_http::{ClientError, ErrorCode};
 use kit_units::Bytes;
 use tokio::sync::{Mutex, broadcast};
 
@@ -39,6 +41,7 @@ pub(crate) struct Volumes {
     known: Mutex<BTreeMap<String, VolumeInfo>>,
     /// Held during a resize, which may take long, and locked before `known`.
     resizing: Mutex<()>,
+    moves: moves::Moves,
     events: broadcast::Sender<VolumeEvent>,
 }
 
@@ -63,10 +66,53 @@ pub(crate) enum VolumeError {
     Shrink(Bytes),
     #[error("cannot extract the volume's archive: {0}")]
     Archive(std::io::Error),
+    #[error("volume {0:?} is being moved to another host, or has been moved")]
+    Sealed(String),
+    #[error("volume {0:?} is not sealed for this move")]
+    NotSealed(String),
+    #[error("move {0:?} has ended on this host")]
+    MoveEnded(String),
+    #[error("the request does not match the volume of move {0:?}, or its state {1:?}")]
+    WrongStep(String, VolumeMoveState),
+    #[error("the source is unavailable: {0}")]
+    SourceUnavailable(String),
+    #[error("the source refused the copy: {0}")]
+    SourceRefused(String),
+    #[error("cannot copy the volume: {0}")]
+    Copy(std::io::Error),
+    #[error("verification failed: the copy of {0:?} still differs from the source")]
+    Mismatch(PathBuf),
+    #[error("host: shutting down")]
+    Stopping,
     #[error("cannot change the volume's directory")]
     Io(#[from] std::io::Error),
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+impl VolumeError {
+    fn wrong_step(id: &str, state: VolumeMoveState) -> Self {
+        let id = id.to_owned();
+        if state == VolumeMoveState::Ended {
+            Self::MoveEnded(id)
+        } else {
+            Self::WrongStep(id, state)
+        }
+    }
+
+    /// Classifies the failure of a request to the source of a copy.
+    fn from_source(error: ClientError) -> Self {
+        if let ClientError::Api { error, .. } = error {
+            let is_temporary = error.code == ErrorCode::ServiceUnavailable;
+            let variant = if is_temporary { Self::SourceUnavailable } else { Self::SourceRefused };
+            return variant(error.message);
+        }
+        if error.is_not_found() {
+            let reason = "its version of flynn-host cannot move volumes: run `flynn-host update`";
+            return Self::SourceRefused(reason.to_owned());
+        }
+        Self::SourceUnavailable(kit_diagnostics::with_causes(&error))
+    }
 }
 
 impl Volumes {
@@ -84,7 +130,8 @@ impl Volumes {
         });
         let known = Mutex::new(known.collect());
         let events = broadcast::Sender::new(EVENT_QUEUE);
-        Ok(Self { dir, store, known, resizing: Mutex::default(), events })
+        let moves = moves::Moves::open(&store)?;
+        Ok(Self { dir, store, known, resizing: Mutex::default(), moves, events })
     }
 
     /// Creates a volume of type `data`.
@@ -100,6 +147,9 @@ impl Volumes {
         check_id(&info.id)?;
         if known.contains_key(&info.id) {
             return Err(VolumeError::Exists(info.id));
+        }
+        if self.is_sealed(&info.id) {
+            return Err(VolumeError::Sealed(info.id));
         }
         info.kind = "data".to_owned();
         info.created_at = now;
@@ -124,7 +174,10 @@ impl Volumes {
     /// files takes long; what a crash leaves of it is removed with the next volume.
     pub(crate) async fn destroy(&self, id: &str) -> Result<(), VolumeError> {
         let mut known = self.known.lock().await;
-        let info = known.get(id).cloned().ok_or_else(|| VolumeError::Unknown(id.to_owned()))?;
+        let Some(info) = known.get(id).cloned() else {
+            drop(known);
+            return self.destroy_moved(id).await;
+        };
         let (path, aside) = (self.dir.join(id), self.dir.join(format!("{REMOVED_PREFIX}{id}")));
         Disk::of(&path).unmount();
         fs::rename(&path, &aside)?;
@@ -133,9 +186,7 @@ impl Volumes {
             return Err(error.into());
         }
         known.remove(id);
-        self.set_read_only(id, false);
-        // Only a shared volume has this file.
-        drop(fs::remove_file(host_container::protocol::volume_lock(&path)));
+        self.remove_marks(id);
         drop(known);
         let dir = self.dir.clone();
         let removed = tokio::task::spawn_blocking(move || remove_aside(&dir)).await;
@@ -171,6 +222,13 @@ impl Volumes {
         {
             tracing::warn!(volume = id, %error, "cannot change whether the volume is read-only");
         }
+    }
+
+    /// Removes the files beside a volume's directory.
+    fn remove_marks(&self, id: &str) {
+        self.set_read_only(id, false);
+        // Only a shared volume has this file.
+        drop(fs::remove_file(host_container::protocol::volume_lock(&self.dir.join(id))));
     }
 
     /// The directory of a volume, if it exists. Its owner becomes the job's user, who could not

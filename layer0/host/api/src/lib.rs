@@ -42,6 +42,7 @@ mod timestamp;
 mod usage;
 mod volume;
 mod volume_files;
+mod volume_move;
 mod volume_warnings;
 
 pub use active::{ActiveJob, Event, EventKind, JobStatus, UnknownStatus};
@@ -102,6 +103,7 @@ pub use volume::{
     VolumeResized,
 };
 pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};
+pub use volume_move::{MovedVolume, VolumeCopy, VolumeCopyProgress, VolumeMove, VolumeMoveState};
 pub use volume_warnings::{WarningReader, WarningWriter};
 
 /// The refusal of a second client that attaches to a job. Attach errors have no code, so this text is part of the

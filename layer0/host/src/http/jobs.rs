@@ -20,6 +20,7 @@ use crate::host::Host;
 use crate::jobs::{AddError, without_file_contents};
 use crate::runner::{self, JobStage, StopError};
 use crate::supervisor::{OrderError, order};
+use crate::volumes::VolumeError;
 
 #[derive(Debug, Deserialize)]
 pub(super) struct ListQuery {
@@ -69,6 +70,9 @@ pub(super) async fn add(
         return Err(ApiError::conflict("the host is draining and takes no new jobs"));
     }
     let job = parse_job(&id, body)?;
+    if let Some(sealed) = job.config.volumes.iter().find(|it| host.volumes.is_sealed(&it.volume)) {
+        return Err(super::volumes::volume_error(VolumeError::Sealed(sealed.volume.clone())));
+    }
     has_disk(&host).await?;
     let id = job.id.clone();
     let reservation = host.limits(&job).reservation;

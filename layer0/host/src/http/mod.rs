@@ -18,6 +18,7 @@ mod package;
 mod sinks;
 mod status;
 mod volume_files;
+mod volume_moves;
 mod volumes;
 
 use std::sync::Arc;
@@ -94,6 +95,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/logs", post(drains::append_lines))
         .route("/sinks", get(sinks::list))
         .route("/sinks/{id}", put(sinks::put).delete(sinks::remove))
+        .merge(volume_moves::routes())
         .merge(encryption::routes(host.clone()))
         .layer(from_fn_with_state(host.clone(), callers::check))
         .route(crate::floating_ip::CLAIM_PATH, post(floating_ip::claim));

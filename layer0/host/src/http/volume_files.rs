@@ -25,12 +25,20 @@ const QUEUED_CHUNKS: usize = 8;
 /// How long a client may neither send nor receive.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Streams the archive. After an error the response is aborted, so that no client takes it for complete.
 pub(super) async fn export(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
 ) -> Result<Response, ApiError> {
     let write = host.volumes.exporter(&id).await.map_err(volume_error)?;
+    Ok(([(CONTENT_TYPE, "application/gzip")], blocking_body(id, write)).into_response())
+}
+
+/// Streams what `write` reads from the volume `id`. After an error the response is aborted, so that no client takes it
+/// for complete.
+pub(super) fn blocking_body(
+    id: String,
+    write: impl FnOnce(BufWriter<ChunkWriter>) -> io::Result<()> + Send + 'static,
+) -> Body {
     let (sender, mut receiver) = mpsc::channel(QUEUED_CHUNKS);
     let output = BufWriter::with_capacity(CHUNK, ChunkWriter(sender, Handle::current()));
     let written = tokio::task::spawn_blocking(move || write(output));
@@ -41,7 +49,7 @@ pub(super) async fn export(
             .map(|()| Bytes::new())
     });
     let chunks = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(Ok).chain(end);
-    Ok(([(CONTENT_TYPE, "application/gzip")], Body::from_stream(chunks)).into_response())
+    Body::from_stream(chunks)
 }
 
 #[derive(Debug, Deserialize)]
@@ -72,7 +80,7 @@ pub(super) async fn import(
     tokio::join!(imported, receive).0.map(Json).map_err(volume_error)
 }
 
-struct ChunkWriter(mpsc::Sender<Bytes>, Handle);
+pub(super) struct ChunkWriter(mpsc::Sender<Bytes>, Handle);
 
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {

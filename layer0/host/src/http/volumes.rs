@@ -8,6 +8,7 @@ use bytes::Bytes;
 use host_api::{ProviderSpec, Timestamp, VolumeInfo, VolumeResize, VolumeResized};
 use http::HeaderMap;
 use kit_http::{ApiError, Json, wants_sse};
+use kit_ids::JobId;
 
 use super::{event_stream, store_error};
 use crate::host::Host;
@@ -48,15 +49,20 @@ pub(super) async fn destroy(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
 ) -> Result<(), ApiError> {
+    if let Some(job) = user_of(&host, &id).await {
+        return Err(ApiError::conflict(format!("volume {id:?} is in use by job {job}")));
+    }
+    host.volumes.destroy(&id).await.map_err(volume_error)
+}
+
+/// A starting or running job with the volume.
+pub(super) async fn user_of(host: &Host, id: &str) -> Option<JobId> {
     let jobs = host.jobs.list().await;
     let user = jobs.iter().map(|record| &record.active).find(|active| {
         !active.status.has_ended()
             && active.job.config.volumes.iter().any(|binding| binding.volume == id)
     });
-    if let Some(user) = user {
-        return Err(ApiError::conflict(format!("volume {id:?} is in use by job {}", user.job.id)));
-    }
-    host.volumes.destroy(&id).await.map_err(volume_error)
+    user.map(|active| active.job.id.clone())
 }
 
 pub(super) async fn resize(
@@ -64,14 +70,17 @@ pub(super) async fn resize(
     Path(id): Path<String>,
     Json(VolumeResize { size }): Json<VolumeResize>,
 ) -> Result<Json<VolumeResized>, ApiError> {
-    let (reply, resized) = tokio::sync::oneshot::channel();
-    // The resize completes even if the client disconnects.
-    host.clone().tasks.spawn_until_stop("resize a volume", async move {
-        drop(reply.send(host.volumes.resize(&id, size).await));
-    });
-    let resized =
-        resized.await.map_err(|_| ApiError::service_unavailable("host: shutting down"))?;
-    resized.map(Json).map_err(volume_error)
+    complete(&host.clone(), async move { host.volumes.resize(&id, size).await }).await.map(Json)
+}
+
+/// Completes a change even if the client disconnects.
+pub(super) async fn complete<T: Send + 'static>(
+    host: &Host,
+    change: impl Future<Output = Result<T, VolumeError>> + Send + 'static,
+) -> Result<T, ApiError> {
+    let (reply, changed) = tokio::sync::oneshot::channel();
+    host.tasks.spawn_until_stop("change a volume", async move { drop(reply.send(change.await)) });
+    changed.await.unwrap_or(Err(VolumeError::Stopping)).map_err(volume_error)
 }
 
 /// No provider can be added at run time.
@@ -106,8 +115,18 @@ pub(super) fn volume_error(error: VolumeError) -> ApiError {
         VolumeError::Archive(_) | VolumeError::Unlimited | VolumeError::Shrink(_) => {
             ApiError::validation_plain(error.to_string())
         }
-        VolumeError::NoRoom { .. } | VolumeError::HostFull | VolumeError::TooSmall(_) => {
-            ApiError::conflict(error.to_string())
+        VolumeError::NoRoom { .. }
+        | VolumeError::HostFull
+        | VolumeError::TooSmall(_)
+        | VolumeError::Sealed(_)
+        | VolumeError::NotSealed(_)
+        | VolumeError::MoveEnded(_)
+        | VolumeError::WrongStep(..)
+        | VolumeError::SourceRefused(_)
+        | VolumeError::Copy(_)
+        | VolumeError::Mismatch(_) => ApiError::conflict(error.to_string()),
+        VolumeError::SourceUnavailable(_) | VolumeError::Stopping => {
+            ApiError::service_unavailable(error.to_string())
         }
         VolumeError::Store(error) => store_error(&error),
         VolumeError::Io(_) => ApiError::internal(&error),

@@ -77,6 +77,10 @@ async fn start_successor(
     if host.jobs.get(&record.active.job.id).await?.is_some_and(|now| now.active.force_stop) {
         return Ok(());
     }
+    // The move stops the jobs of its volume, and the scheduler starts them where the volume is afterwards.
+    if record.active.job.config.volumes.iter().any(|it| host.volumes.is_sealed(&it.volume)) {
+        return Ok(host.jobs.update(&record.active.job.id, |job| job.force_stop = true).await?);
+    }
     let job = successor(host, &record.active.job);
     let id = job.id.clone();
     tracing::info!(job = %id, predecessor = %record.active.job.id, quick_ends, "restarting a job");

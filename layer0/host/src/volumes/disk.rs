@@ -86,6 +86,10 @@ impl Disk {
         Ok(File::open(&self.mount_point)?.sync_all()?)
     }
 
+    pub(super) fn size(&self) -> io::Result<u64> {
+        Ok(fs::metadata(&self.image)?.len())
+    }
+
     /// The layout of the mounted file system.
     pub(super) fn layout(&self) -> io::Result<Layout> {
         let disk = rustix::fs::statvfs(&self.mount_point)?;

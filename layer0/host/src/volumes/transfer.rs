@@ -20,7 +20,7 @@ use crate::store::VOLUMES;
 /// Prefix of the directories of imports in progress.
 const INCOMING_PREFIX: &str = ".incoming-";
 /// The inodes that stay free on a file system that is shared with the platform.
-const RESERVED_INODES: u64 = 10_000;
+pub(super) const RESERVED_INODES: u64 = 10_000;
 /// What one entry or chunk may need on a volume's own disk.
 const DISK_RESERVE: Reserve = Reserve { bytes: 256 << 10, inodes: 1 };
 /// A copy can need more space than its original, whose blocks and journal may be smaller. Its disk then grows in steps
@@ -54,14 +54,16 @@ impl Volumes {
         if self.get(&info.id).await.is_some() {
             return Err(VolumeError::Exists(info.id));
         }
-        let incoming = self.dir.join(format!("{INCOMING_PREFIX}{}", uuid::Uuid::new_v4()));
-        let size = info.size;
-        let filled = tokio::task::spawn_blocking(move || Incoming::fill(incoming, size, archive));
+        let (dir, size) = (self.dir.clone(), info.size);
+        let filled = tokio::task::spawn_blocking(move || Incoming::fill(&dir, size, archive));
         let (incoming, size) = filled.await.map_err(io::Error::other)??;
         let info = VolumeInfo { size, ..info };
         let mut known = self.known.lock().await;
         if known.contains_key(&info.id) {
             return Err(VolumeError::Exists(info.id));
+        }
+        if self.is_sealed(&info.id) {
+            return Err(VolumeError::Sealed(info.id));
         }
         // The record comes first: without its directory it is ignored after a crash, and the import can be repeated.
         self.store.put(VOLUMES, &info.id, &info).await?;
@@ -85,13 +87,19 @@ pub(super) fn remove_incomplete(dir: &Path) -> io::Result<()> {
 }
 
 /// The directory of an import. It is removed on drop unless it was renamed.
-struct Incoming(PathBuf);
+pub(super) struct Incoming(pub(super) PathBuf);
 
 impl Incoming {
-    /// Also returns the volume's final size.
-    fn fill(path: PathBuf, size: u64, archive: impl Read) -> Result<(Self, u64), VolumeError> {
+    /// Creates an empty one in the directory of the volumes.
+    pub(super) fn create(dir: &Path) -> io::Result<Self> {
+        let path = dir.join(format!("{INCOMING_PREFIX}{}", uuid::Uuid::new_v4()));
         fs::DirBuilder::new().mode(0o755).create(&path)?;
-        let (incoming, archive) = (Self(path), GzDecoder::new(archive));
+        Ok(Self(path))
+    }
+
+    /// Also returns the volume's final size.
+    fn fill(dir: &Path, size: u64, archive: impl Read) -> Result<(Self, u64), VolumeError> {
+        let (incoming, archive) = (Self::create(dir)?, GzDecoder::new(archive));
         let size = if size > 0 {
             fill_disk(&Disk::of(&incoming.0), size, archive)?
         } else {

@@ -14,3 +14,4 @@ mod members;
 mod mock_host;
 mod registration;
 mod sinks;
+mod volume_moves;
