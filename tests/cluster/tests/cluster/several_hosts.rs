@@ -14,6 +14,7 @@ mod recovery;
 mod schedules;
 mod sharing;
 mod single_servers;
+mod volume_move;
 
 use std::time::Duration;
 
@@ -88,6 +89,11 @@ fn the_cluster_survives_host_failures() {
             single_servers::keep_their_data(&mut cluster).await
         });
     }
+    if std::env::var_os("VOLUME_MOVE").is_some() {
+        return on_cluster("moving", 1, async |mut cluster| {
+            volume_move::survives_power_cuts_and_a_drain(&mut cluster).await
+        });
+    }
     on_three_hosts("failing", async |cluster, times| {
         if std::env::var_os("FLOATING_IP").is_some() {
             return floating_ip::fails_over(cluster).await;
@@ -100,7 +106,8 @@ fn the_cluster_survives_host_failures() {
         faults::databases_host_is_lost(cluster, times).await.context("lost host")?;
         faults::host_flaps(cluster, times).await.context("flapping")?;
         minutely.check(cluster).await.context("schedule")?;
-        faults::disk_is_full(cluster).await.context("full disk")
+        faults::disk_is_full(cluster).await.context("full disk")?;
+        volume_move::survives_a_power_cut(cluster).await.context("volume move")
     });
 }
 
