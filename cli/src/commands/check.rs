@@ -20,7 +20,8 @@ const HTTP_OPTIONS: [&str; 3] = ["host", "status", "text"];
     override_usage = "flynn check [--json]\n\
     flynn check set <type> --path <path> [<options>]\n\
     flynn check set <type> --command <command> [<options>]\n\
-    flynn check set <type> --image | --no-image\nflynn check unset <type>"
+    flynn check set <type> --image | --no-image\n\
+    flynn check set <type> --restart-after <time>\nflynn check unset <type>"
 )]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -43,7 +44,13 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("kind").required(true))]
+#[command(
+    group = clap::ArgGroup::new("kind"),
+    group = clap::ArgGroup::new("change").required(true).multiple(true)
+        .args(["path", "command", "image", "no_image", "restart_after"]),
+    group = clap::ArgGroup::new("options").multiple(true).requires("kind")
+        .args(["host", "status", "text", "interval", "threshold", "timeout", "start_period"])
+)]
 struct SetArgs {
     /// Process type
     #[arg(value_name = "TYPE")]
@@ -81,12 +88,32 @@ struct SetArgs {
     /// Time that the process may need before a command succeeds; deployments wait at least this long
     #[arg(long, conflicts_with = "path", value_parser = parse_seconds)]
     start_period: Option<Duration>,
+    /// Restart a job that fails its check for this long, such as 90s, or never; defaults to 1m for a new check
+    #[arg(long, value_name = "TIME", value_parser = parse_restart_after)]
+    restart_after: Option<Duration>,
+}
+
+/// The word `never` becomes a time of zero.
+fn parse_restart_after(text: &str) -> std::result::Result<Duration, String> {
+    match text {
+        "never" | "0" => Ok(Duration::ZERO),
+        time => parse_seconds(time).map_err(|error| format!("{error}, or never")),
+    }
+}
+
+/// The end of a check's description.
+fn describe_restart(restart_after: Option<Duration>) -> String {
+    match restart_after {
+        None => String::new(),
+        Some(Duration::ZERO) => ", no restarts".to_owned(),
+        Some(time) => format!(", restart after {}", go_duration(time)),
+    }
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let (name, check) = match args.action {
+    let (name, check, restart_after) = match args.action {
         None => return list(args.json, context).await,
-        Some(Action::Unset { process_type }) => (process_type, None),
+        Some(Action::Unset { process_type }) => (process_type, None, None),
         Some(Action::Set(set)) if set.path.is_none() => return set_command(set, context).await,
         Some(Action::Set(set)) => {
             let check = HealthCheck {
@@ -99,18 +126,36 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 threshold: set.threshold.unwrap_or_default(),
                 ..HealthCheck::default()
             };
-            (set.process_type, Some(check))
+            (set.process_type, Some(check), set.restart_after)
         }
     };
     let (controller, app) = context.controller_and_app()?;
-    let request = || controller.set_check(&app, &name, check.as_ref());
+    let request = || async {
+        match check.as_ref().zip(restart_after) {
+            Some((check, time)) => {
+                controller.set_check_with_restart(&app, &name, check, time).await
+            }
+            None => controller.set_check(&app, &name, check.as_ref()).await,
+        }
+    };
     let deployment = requested::send(&controller, &app, context, request).await?;
     let check = check.as_ref().map_or_else(|| "the default".to_owned(), describe);
-    let state = format!("the health check of {name} is {check}");
+    let state = format!("the health check of {name} is {check}{}", describe_restart(restart_after));
     requested::finish_change(&controller, &app, deployment, &state, context).await
 }
 
+/// Sets a command check, or only the time after which jobs are restarted.
 async fn set_command(set: SetArgs, context: &mut Context<'_>) -> Result<()> {
+    let restart_after = set.restart_after.map(Into::into);
+    let mut change = RunSettingsChange { restart_after, ..RunSettingsChange::default() };
+    if set.command.is_none() && !set.image && !set.no_image {
+        let when = set.restart_after.filter(|time| !time.is_zero());
+        let when = when.map_or("never restarted".to_owned(), |time| {
+            format!("restarted after {}", go_duration(time))
+        });
+        let state = format!("unhealthy jobs of {} are {when}", set.process_type);
+        return process::deploy(&set.process_type, &change, &state, context).await;
+    }
     let check = CommandCheck {
         disable: set.no_image,
         command: set.command.as_deref().map(process::parse_command).unwrap_or_default(),
@@ -125,7 +170,7 @@ async fn set_command(set: SetArgs, context: &mut Context<'_>) -> Result<()> {
         Some(check) => format!("the health check of {name} is {check}"),
         None => format!("{name} does not run the image's HEALTHCHECK"),
     };
-    let mut change = RunSettingsChange::default();
+    let state = state + &describe_restart(set.restart_after);
     change.set.check = Some(check);
     process::deploy(&name, &change, &state, context).await
 }
@@ -163,7 +208,8 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             }
             Some(None) | None => process.check.as_ref().map_or_else(|| "none".to_owned(), describe),
         };
-        table.row([process.process_type, check]);
+        let restart_after = Some(process.restart_after.duration()).filter(|time| !time.is_zero());
+        table.row([process.process_type, check + &describe_restart(restart_after)]);
     }
     context.print(&table.render())
 }

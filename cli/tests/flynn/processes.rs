@@ -109,6 +109,35 @@ async fn settings_are_listed_and_changed() {
 }
 
 #[tokio::test]
+async fn a_stored_check_restarts_jobs_only_once_it_is_changed() {
+    let mut release = release();
+    let service = json!({"name": "demo-web", "check": {"type": "http", "path": "/up"}});
+    release["processes"]["web"]["ports"] =
+        json!([{"port": 8080, "proto": "tcp", "service": service}]);
+    let demo = Demo::with(release, json!({})).await;
+    for (change, want) in [
+        ("stop-timeout set web 5", "GET /up"),
+        ("check set web --path /a", "GET /a, restart after 1m0s"),
+        ("check set web --restart-after never", "GET /a"),
+        ("check set web --path /b", "GET /b"),
+        ("check set web --path /c --restart-after 5", "GET /c, restart after 5s"),
+        ("check set web --command up --restart-after 9", "\"up\", restart after 9s"),
+        ("check unset web", "a TCP connection"),
+    ] {
+        demo.succeeds(&format!("-a demo {change}")).await;
+        let listed = demo.succeeds("-a demo check").await.out;
+        assert!(listed.contains(&format!("{want}\n")), "{change}: {listed}");
+    }
+    for (words, want) in [
+        ("worker --restart-after 5", "it has no health check"),
+        ("web --restart-after 61m", "expected 1 to 3600"),
+        ("web --restart-after 5 --interval 5", "--path"),
+    ] {
+        demo.fails(&format!("-a demo check set {words}"), want).await;
+    }
+}
+
+#[tokio::test]
 async fn deployments_and_their_strategy_are_listed() {
     let demo = Demo::running().await;
     assert_eq!(demo.json("-a demo deployment strategy --json").await, "all-at-once");

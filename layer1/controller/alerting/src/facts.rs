@@ -40,6 +40,8 @@ pub struct Process {
     pub crashes: u32,
     pub last_crash: Option<Exit>,
     pub last_out_of_memory: Option<Exit>,
+    /// The last restart of a job that failed its health check.
+    pub last_unhealthy: Option<Exit>,
     /// Whether a job is pending or starting.
     pub is_waiting: bool,
 }

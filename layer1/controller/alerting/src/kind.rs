@@ -8,6 +8,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub enum Kind {
     CrashLoop,
     OutOfMemory,
+    Unhealthy,
     DeploymentFailed,
     PushNotBuilt,
     ErrorRate,
@@ -23,9 +24,10 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::CrashLoop,
         Self::OutOfMemory,
+        Self::Unhealthy,
         Self::DeploymentFailed,
         Self::PushNotBuilt,
         Self::ErrorRate,
@@ -45,6 +47,7 @@ impl Kind {
         match self {
             Self::CrashLoop => "crash-loop",
             Self::OutOfMemory => "out-of-memory",
+            Self::Unhealthy => "unhealthy",
             Self::DeploymentFailed => "deployment-failed",
             Self::PushNotBuilt => "push-not-built",
             Self::ErrorRate => "error-rate",
@@ -69,6 +72,7 @@ impl Kind {
         match self {
             Self::CrashLoop => "the process has stopped crashing",
             Self::OutOfMemory => "the process has not run out of memory again",
+            Self::Unhealthy => "no further job had to be restarted",
             Self::DeploymentFailed => "a later deployment succeeded, or the app was deleted",
             Self::PushNotBuilt => {
                 "a later build succeeded or was canceled, or the branch was disconnected"
@@ -91,6 +95,7 @@ impl Kind {
         match self {
             Self::CrashLoop
             | Self::OutOfMemory
+            | Self::Unhealthy
             | Self::DeploymentFailed
             | Self::CertificateExpiring
             | Self::ScheduleFailed

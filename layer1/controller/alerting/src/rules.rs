@@ -26,6 +26,8 @@ pub const CRASH_WINDOW: Duration = Duration::from_secs(10 * MINUTE);
 const STABLE: Duration = Duration::from_secs(5 * MINUTE);
 /// How long an out-of-memory kill counts. It is the longest window for exits.
 pub const MEMORY_WINDOW: Duration = Duration::from_secs(30 * MINUTE);
+/// How long the restart of an unhealthy job counts. It exceeds the scheduler's longest back-off.
+const UNHEALTHY_WINDOW: Duration = Duration::from_secs(20 * MINUTE);
 /// An older deployment or failover starts no alert, so that the first channel does not get the cluster's history.
 const RECENT: Duration = Duration::from_secs(HOUR);
 pub const TRAFFIC_WINDOW: Duration = Duration::from_secs(5 * MINUTE);
@@ -51,10 +53,12 @@ const BACK_UP: &str = "flynn cluster backup schedule";
 /// Applies all rules to the facts.
 pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
     let mut readings = Readings::default();
-    for process in readings.source(&facts.processes, &[Kind::CrashLoop, Kind::OutOfMemory]) {
+    let of_processes = [Kind::CrashLoop, Kind::OutOfMemory, Kind::Unhealthy];
+    for process in readings.source(&facts.processes, &of_processes) {
         let (app, name) = (Some(&process.app), &process.name);
         readings.add(Kind::CrashLoop, app, name, crash_loop(process, now));
         readings.add(Kind::OutOfMemory, app, name, out_of_memory(process, now));
+        readings.add(Kind::Unhealthy, app, name, unhealthy(process, now));
     }
     for failed in readings.source(&facts.deployments, &[Kind::DeploymentFailed]) {
         readings.add(Kind::DeploymentFailed, Some(&failed.app), "", deployment(failed, now));
@@ -142,6 +146,19 @@ fn out_of_memory(process: &Process, now: Wall) -> Reading {
             &format!("{}: process {name} ran out of memory", app.name),
             &kill.reason,
             &format!("flynn -a {} limit set {} memory=SIZE", app.name, argument(name, "TYPE")),
+        )),
+        None if process.is_waiting => Marginal,
+        None => Good,
+    }
+}
+
+fn unhealthy(process: &Process, now: Wall) -> Reading {
+    let Process { app, name, .. } = process;
+    match process.last_unhealthy.as_ref().filter(|stop| age(stop.at, now) < UNHEALTHY_WINDOW) {
+        Some(stop) => Bad(problem(
+            &format!("{}: an unhealthy job of process {name} was restarted", app.name),
+            &stop.reason,
+            &format!("flynn -a {} log -t {} -n 100", app.name, argument(name, "TYPE")),
         )),
         None if process.is_waiting => Marginal,
         None => Good,

@@ -70,6 +70,9 @@ pub struct ExpandedFormation {
     /// The jobs that a restart is replacing.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub restart_step: Option<crate::RestartStep>,
+    /// Whether the app has a deployment in progress. Its unhealthy jobs are not restarted meanwhile.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub deploying: bool,
 }
 
 impl ExpandedFormation {

@@ -24,6 +24,9 @@ pub struct ProcessSettings {
     pub process_type: String,
     /// Null if its jobs are up as soon as they run.
     pub check: Option<HealthCheck>,
+    /// Nanoseconds for which a job may fail its health check before it is restarted. Absent if it is never restarted.
+    #[serde(skip_serializing_if = "crate::wire::absent")]
+    pub restart_after: Nanoseconds,
     /// The stop timeout in effect, in nanoseconds.
     pub stop_timeout: Nanoseconds,
     /// What it overrides of the image. Its `check` takes precedence. Viewers get no commands.
@@ -50,11 +53,15 @@ pub struct NewHealthCheck {
     pub interval: Nanoseconds,
     /// Consecutive results that change the status.
     pub threshold: u32,
+    /// Nanoseconds for which a job may fail the check before it is restarted; 0 means never. If it is absent, the
+    /// process type keeps its setting, or gets 60 seconds if it has none and the check changes.
+    pub restart_after: Option<Nanoseconds>,
 }
 
 impl From<NewHealthCheck> for HealthCheck {
     fn from(check: NewHealthCheck) -> Self {
-        let NewHealthCheck { kind, path, host, status, expect_text, interval, threshold } = check;
+        let NewHealthCheck { kind, path, host, status, expect_text, interval, threshold, .. } =
+            check;
         Self { kind, path, host, status, expect_text, interval, threshold, ..Self::default() }
     }
 }
@@ -100,6 +107,12 @@ pub enum SettingError {
     CheckTime(u64),
     #[error("invalid number of retries: expected at most {0}")]
     Retries(u32),
+    #[error("invalid restart time: expected 1 to {0} whole seconds, or 0 for never")]
+    RestartAfter(u64),
+    #[error(
+        "it has no health check, so its jobs cannot be unhealthy: add one with `flynn check set`"
+    )]
+    NoCheck,
 }
 
 impl ProcessType {

@@ -96,6 +96,9 @@ pub struct RunSettingsChange {
     /// The settings that return to the image's values.
     #[serde(skip_serializing_if = "absent")]
     pub unset: Vec<RunSetting>,
+    /// Nanoseconds for which a job may fail its health check, of any kind, before it is restarted; 0 means never.
+    #[serde(skip_serializing_if = "absent")]
+    pub restart_after: Option<Nanoseconds>,
 }
 
 impl RunSettingsChange {

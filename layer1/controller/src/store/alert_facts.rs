@@ -6,7 +6,7 @@ use alerting::{
     App, Backups, CRASH_WINDOW, Certificate, ContinuousBackup, Exit, FailedDeployment,
     MEMORY_WINDOW, Process, TRAFFIC_WINDOW,
 };
-use controller_api::{META_SYSTEM_APP, OUT_OF_MEMORY};
+use controller_api::{META_SYSTEM_APP, OUT_OF_MEMORY, UNHEALTHY_PREFIX};
 use kit_pg::Row;
 
 use super::alerts::{maybe_wall, wall};
@@ -38,15 +38,21 @@ pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
            FROM exits WHERE NOT is_oom ORDER BY app_id, type, at DESC), \
          oom AS (SELECT DISTINCT ON (app_id, type) app_id, type, at AS oom_at, reason AS oom_reason \
            FROM exits WHERE is_oom ORDER BY app_id, type, at DESC), \
+         unhealthy AS (SELECT DISTINCT ON (app_id, type) app_id, type, updated_at AS unhealthy_at, \
+             host_error AS unhealthy_reason FROM jobs \
+           WHERE state IN ('stopping', 'down') AND updated_at > now() - make_interval(secs => $2) \
+             AND starts_with(host_error, $4) ORDER BY app_id, type, updated_at DESC), \
          waiting AS (SELECT DISTINCT app_id, type, true AS is_waiting FROM jobs \
            WHERE state IN ('pending', 'starting')) \
          SELECT app_id::text AS app_id, apps.name AS app, type, coalesce(crashes, 0) AS crashes, crash_at, \
-           crash_reason, oom_at, oom_reason, coalesce(is_waiting, false) AS is_waiting \
+           crash_reason, oom_at, oom_reason, unhealthy_at, unhealthy_reason, \
+           coalesce(is_waiting, false) AS is_waiting \
          FROM crash FULL JOIN oom USING (app_id, type) FULL JOIN waiting USING (app_id, type) \
+           FULL JOIN unhealthy USING (app_id, type) \
            LEFT JOIN counts USING (app_id, type) JOIN apps ON apps.id = app_id WHERE deleted_at IS NULL"
     );
     let (crashes, memory) = (CRASH_WINDOW.as_secs_f64(), MEMORY_WINDOW.as_secs_f64());
-    all(db, &query, params! { crashes, memory, OUT_OF_MEMORY }, process).await
+    all(db, &query, params! { crashes, memory, OUT_OF_MEMORY, UNHEALTHY_PREFIX }, process).await
 }
 
 fn process(row: &Row) -> Result<Process> {
@@ -60,6 +66,7 @@ fn process(row: &Row) -> Result<Process> {
         crashes: u32::try_from(row.try_get::<_, i64>("crashes")?).unwrap_or(u32::MAX),
         last_crash: exit("crash_at", "crash_reason")?,
         last_out_of_memory: exit("oom_at", "oom_reason")?,
+        last_unhealthy: exit("unhealthy_at", "unhealthy_reason")?,
         is_waiting: row.try_get("is_waiting")?,
     })
 }

@@ -172,6 +172,16 @@ async fn a_restart_leaves_a_build_alone() {
 }
 
 #[tokio::test]
+async fn the_scheduler_learns_of_a_deployment_in_progress() {
+    let platform = TestPlatform::start_without_worker("{}", 1).await;
+    let path = format!("/apps/demo/formations/{}?expand=true", platform.old);
+    assert!(platform.server.get(&path).await.ok()["deploying"].is_null());
+    platform.server.api().restart("demo", "").await.unwrap();
+    assert_eq!(platform.server.get(&path).await.ok()["deploying"], true);
+    platform.stop().await;
+}
+
+#[tokio::test]
 async fn a_failed_restart_keeps_the_old_jobs() {
     let platform = TestPlatform::start("{}", 2).await;
     let before = settled(&platform, 2).await;
@@ -226,7 +236,8 @@ async fn settings_are_validated_and_deployed() {
     assert_eq!(api.set_check("demo", "web", Some(&check)).await.unwrap(), None);
     api.set_stop_timeout("demo", "worker", Some(Duration::from_secs(90))).await.unwrap();
     let set = json!([
-        {"type": "web", "check": {"type": "http", "path": "/up"}, "stop_timeout": 30_000_000_000_u64},
+        {"type": "web", "check": {"type": "http", "path": "/up"}, "restart_after": 60_000_000_000_u64,
+            "stop_timeout": 30_000_000_000_u64},
         {"type": "worker", "check": null, "stop_timeout": 90_000_000_000_u64},
     ]);
     for (path, body, want) in [
@@ -237,6 +248,8 @@ async fn settings_are_validated_and_deployed() {
         ("web/check", r#"{"path":"/","host":"a\r\nb"}"#, "invalid host"),
         ("web/check", r#"{"path":"/","interval":5}"#, "invalid interval"),
         ("web/check", r#"{"path":"/","statsu":204}"#, "unknown field `statsu`"),
+        ("web/check", r#"{"path":"/","restart_after":60}"#, "invalid restart time"),
+        ("web/check", r#"{"path":"/","restart_after":-1000000000}"#, "invalid restart time"),
         ("web/stop-timeout", r#"{"stop_timeout":60}"#, "expected 1 to 900 seconds"),
         ("web/stop-timeout", r#"{"stop_timeout":901000000000}"#, "expected 1 to 900 seconds"),
     ] {
@@ -248,6 +261,7 @@ async fn settings_are_validated_and_deployed() {
     api.set_stop_timeout("demo", "worker", None).await.unwrap();
     let unset = api.process_settings("demo").await.unwrap();
     assert_eq!(unset[0].check.as_ref().unwrap().kind, "tcp");
+    assert_eq!(unset[0].restart_after.0, 0);
     assert_eq!(unset[1].stop_timeout.duration(), Duration::from_secs(30));
     server.stop().await;
 }

@@ -58,6 +58,7 @@ async fn files_and_settings_outlive_builds_and_are_hidden_from_viewers() {
     deploy(&cluster, &cluster.api(), json!({})).await;
     assert_eq!(cluster.get("/apps/shop/files").await.ok(), json!([file]));
     assert_eq!(cluster.get("/apps/shop/processes").await.ok()[1]["run"], run);
+    assert_eq!(cluster.release("shop").await["meta"]["restart-after:worker"], "60");
 
     let viewer = cluster.user("viewer", "viewer", On::App("shop")).await;
     let id = cluster.release("shop").await["id"].as_str().unwrap().to_owned();
@@ -87,7 +88,11 @@ async fn invalid_files_and_settings_are_refused_on_every_path() {
         let line = deployer.patch(&format!("/apps/shop/{path}"), &body.to_string()).await.line();
         assert!(line.contains(want), "{line}");
     }
-    for (key, want) in [("file:/a", "invalid metadata"), ("process:web", "invalid settings")] {
+    for (key, want) in [
+        ("file:/a", "invalid metadata"),
+        ("process:web", "invalid settings"),
+        ("restart-after:web", "invalid restart time"),
+    ] {
         let mut release = cluster.release("shop").await;
         (release["id"], release["meta"][key]) = (json!(""), json!("x"));
         let line = deployer.post("/releases", &release.to_string()).await.line();

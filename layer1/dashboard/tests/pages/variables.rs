@@ -95,6 +95,22 @@ async fn limits_and_volumes_are_deployed() {
 }
 
 #[tokio::test]
+async fn restarts_of_unhealthy_jobs_are_set() {
+    let (site, browser) = shop().await;
+    let check = json!({"set": {"check": {"command": ["up"]}}});
+    site.cluster.patch("/apps/shop/processes/worker/run", &check.to_string()).await.ok();
+    site.cluster.settle("shop").await;
+    let action = "/apps/shop/processes/worker/restart-after";
+    for (seconds, want) in [("3601", 60), ("90", 90)] {
+        browser.post(action, &[("seconds", seconds)]).await;
+        site.cluster.settle("shop").await;
+        let page = browser.get("/apps/shop/settings").await.body;
+        let text = format!("failing the health check for {want} s");
+        assert!(page.contains(&text) && page.contains(action), "{page}");
+    }
+}
+
+#[tokio::test]
 async fn the_review_shows_values_and_fixes_pasted_ones() {
     let (site, browser) = shop().await;
     let path = "/apps/shop/environment";

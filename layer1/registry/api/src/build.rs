@@ -47,6 +47,7 @@ pub fn plan(
     };
     let applied = build.settings.as_ref().map(|it| settings::apply(it, &mut release, app));
     let applied = applied.unwrap_or_default();
+    release.default_restart_after(current.unwrap_or(&Release::default()));
     let counts = (!is_scaled).then(|| first_counts(build, &release, artifact));
     let planned = BuildDeployment {
         base: current.and_then(|current| current.id.clone()),

@@ -34,6 +34,25 @@ impl Client {
         }
     }
 
+    /// Like [`set_check`](Self::set_check), and also sets the time after which an unhealthy job is restarted. Zero
+    /// means never.
+    pub async fn set_check_with_restart(
+        &self,
+        app: &str,
+        process_type: &str,
+        check: &HealthCheck,
+        restart_after: Duration,
+    ) -> Result<Option<Deployment>, ClientError> {
+        #[derive(serde::Serialize)]
+        struct Body<'a> {
+            #[serde(flatten)]
+            check: &'a HealthCheck,
+            restart_after: crate::Nanoseconds,
+        }
+        let path = path(&["apps", app, "processes", process_type, "check"]);
+        self.http.put_json(&path, &Body { check, restart_after: restart_after.into() }).await
+    }
+
     /// Adds a `tcp` or `udp` port to a process type. Returns the deployment, or `None` if it has the port already.
     pub async fn add_port(
         &self,

@@ -3,8 +3,8 @@
 
 use axum::extract::Path;
 use controller_api::{
-    App, Deployment, HealthCheck, NewHealthCheck, ProcessSettings, ProcessType, Role, RunSettings,
-    RunSettingsChange, SettingError, StopTimeout,
+    App, Deployment, HealthCheck, Nanoseconds, NewHealthCheck, ProcessSettings, ProcessType, Role,
+    RunSettings, RunSettingsChange, SettingError, StopTimeout,
 };
 use kit_http::Json;
 
@@ -37,6 +37,7 @@ pub(crate) async fn list(
     let settings = types.map(|(name, process)| ProcessSettings {
         process_type: name.clone(),
         check: process.check().cloned(),
+        restart_after: release.restart_after(name).unwrap_or_default().into(),
         stop_timeout: process.effective_stop_timeout().into(),
         run: Some(release.run_settings(name)).filter(|run| *run != RunSettings::default()),
     });
@@ -51,8 +52,8 @@ pub(crate) async fn put_check(
     author: Author,
     JsonBody(check): JsonBody<NewHealthCheck>,
 ) -> Changed {
-    let check = HealthCheck::from(check);
-    change(&controller, &caller, path, &author, |process, run| {
+    let (restart_after, check) = (check.restart_after, HealthCheck::from(check));
+    change(&controller, &caller, path, &author, restart_after, |process, run| {
         run.check = None;
         process.set_check(Some(check))
     })
@@ -66,7 +67,7 @@ pub(crate) async fn delete_check(
     Path(path): Path<(String, String)>,
     author: Author,
 ) -> Changed {
-    change(&controller, &caller, path, &author, |process, run| {
+    change(&controller, &caller, path, &author, None, |process, run| {
         // Without its command check, the type returns to the default check of its port, if it has one.
         let is_http = process.check().is_some_and(|check| check.kind == "http");
         if run.check.take().is_some() && !is_http { Ok(()) } else { process.set_check(None) }
@@ -82,7 +83,7 @@ pub(crate) async fn patch_run(
     author: Author,
     JsonBody(request): JsonBody<RunSettingsChange>,
 ) -> Changed {
-    change(&controller, &caller, path, &author, |process, run| {
+    change(&controller, &caller, path, &author, request.restart_after, |process, run| {
         let replaces_check = request.set.check.as_ref().is_some_and(|check| !check.disable);
         if replaces_check && process.check().is_some_and(|check| check.kind == "http") {
             process.set_check(None)?;
@@ -110,7 +111,7 @@ pub(crate) async fn put_stop_timeout(
     JsonBody(StopTimeout { stop_timeout }): JsonBody<StopTimeout>,
 ) -> Changed {
     let timeout = stop_timeout.duration();
-    change(&controller, &caller, path, &author, |process, _| {
+    change(&controller, &caller, path, &author, None, |process, _| {
         process.set_stop_timeout(Some(timeout))
     })
     .await
@@ -123,7 +124,8 @@ pub(crate) async fn delete_stop_timeout(
     Path(path): Path<(String, String)>,
     author: Author,
 ) -> Changed {
-    change(&controller, &caller, path, &author, |process, _| process.set_stop_timeout(None)).await
+    change(&controller, &caller, path, &author, None, |process, _| process.set_stop_timeout(None))
+        .await
 }
 
 async fn change(
@@ -131,20 +133,37 @@ async fn change(
     caller: &Caller,
     (app, name): (String, String),
     author: &Author,
+    restart_after: Option<Nanoseconds>,
     set: impl FnOnce(&mut ProcessType, &mut RunSettings) -> Result<(), SettingError>,
 ) -> Changed {
-    edit_process(controller, caller, (app, name.clone()), author, |_, process, run| {
-        set(process, run).map_err(|error| Error::invalid(format!("cannot change {name}: {error}")))
+    let path = (app, name.clone());
+    edit_settings(controller, caller, path, author, restart_after, |_, process, run| {
+        set(process, run).map_err(|error| refusal(&name, &error))
     })
     .await
+}
+
+fn refusal(name: &str, error: &SettingError) -> Error {
+    Error::invalid(format!("cannot change {name}: {error}"))
 }
 
 /// Changes a long-running process type of an app, and deploys the result.
 pub(super) async fn edit_process(
     controller: &Controller,
     caller: &Caller,
+    path: (String, String),
+    author: &Author,
+    set: impl FnOnce(&App, &mut ProcessType, &mut RunSettings) -> Result<()>,
+) -> Changed {
+    edit_settings(controller, caller, path, author, None, set).await
+}
+
+async fn edit_settings(
+    controller: &Controller,
+    caller: &Caller,
     (app, name): (String, String),
     author: &Author,
+    restart_after: Option<Nanoseconds>,
     set: impl FnOnce(&App, &mut ProcessType, &mut RunSettings) -> Result<()>,
 ) -> Changed {
     let mut client = controller.client().await?;
@@ -160,6 +179,15 @@ pub(super) async fn edit_process(
     let mut run = edit.base.run_settings(&name);
     set(&edit.app, process, &mut run)?;
     edit.release.set_run_settings(&name, &run);
+    edit.release.default_restart_after(&edit.base);
+    if let Some(time) = restart_after {
+        if time.0 != 0 && !edit.release.has_check(&name) {
+            return Err(refusal(&name, &SettingError::NoCheck));
+        }
+        // A negative time becomes too long, and is refused.
+        let time = std::time::Duration::from_nanos(time.0.cast_unsigned());
+        edit.release.set_restart_after(&name, time).map_err(|error| refusal(&name, &error))?;
+    }
     if !edit.is_changed() {
         return Ok(Json(None));
     }

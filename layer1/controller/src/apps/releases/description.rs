@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_api::{ProcessType, Release, ResourceKind, RunSettings, files};
+use controller_api::{ProcessType, Release, ResourceKind, files};
 use registry_api::build::META_STACK;
 use registry_api::{META_DIGEST, META_IMAGE};
 use serde_json::Value;
@@ -57,7 +57,7 @@ pub(super) fn settings(old: &Release, new: &Release) -> Vec<String> {
         let limits = changed_limits(subject, before, after);
         let mut changed = changed_settings(before, after);
         changed.retain(|setting| setting != "limits" || limits.is_empty());
-        changed.extend(changed_overrides(&old.run_settings(name), &new.run_settings(name)));
+        changed.extend(changed_overrides(old, new, name));
         lines.extend(limits);
         lines.extend(changed.iter().map(|setting| format!("Change {setting} of {subject}")));
     }
@@ -152,8 +152,7 @@ fn files(old: &Release, new: &Release) -> Vec<String> {
 }
 
 fn process_types(old: &Release, new: &Release) -> Vec<String> {
-    let overrides =
-        |name: &str| changed_overrides(&old.run_settings(name), &new.run_settings(name));
+    let overrides = |name: &str| changed_overrides(old, new, name);
     let (old, new) = (&old.processes, &new.processes);
     let added = list("Add process type", new.keys().filter(|name| !old.contains_key(*name)));
     let removed = list("Remove process type", old.keys().filter(|name| !new.contains_key(*name)));
@@ -171,14 +170,16 @@ fn process_types(old: &Release, new: &Release) -> Vec<String> {
     parts
 }
 
-fn changed_overrides(old: &RunSettings, new: &RunSettings) -> BTreeSet<String> {
+fn changed_overrides(old: &Release, new: &Release, name: &str) -> BTreeSet<String> {
+    let has_other_restart = old.restart_after(name) != new.restart_after(name);
+    let (old, new) = (old.run_settings(name), new.run_settings(name));
     let changes = [
         ("entrypoint", old.entrypoint != new.entrypoint),
         ("command", old.command != new.command),
         ("user", old.user != new.user),
         ("working directory", old.working_dir != new.working_dir),
         ("stop signal", old.stop_signal != new.stop_signal),
-        ("health check", old.check != new.check),
+        ("health check", old.check != new.check || has_other_restart),
     ];
     changes.into_iter().filter(|(_, differs)| *differs).map(|(name, _)| name.to_owned()).collect()
 }

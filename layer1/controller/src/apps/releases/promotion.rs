@@ -108,6 +108,7 @@ async fn plan(
     };
     let mut release = build::release(&app, &current, &source, &artifact);
     super::run_settings::complete(&app, &mut release, &current);
+    release.default_restart_after(&current);
     avoid_taken_services(change, caller, &app, &mut release).await?;
     super::complete(change, &id, &mut release).await?;
     let name = description::build_name(&Release::default(), &source);

@@ -1,6 +1,8 @@
 //! Keeps the settings that override an image consistent with the rest of a new release.
 
-use controller_api::{App, META_RUN_SETTINGS, ProcessType, Release, RunSettings, service_name};
+use controller_api::{
+    App, META_RUN_SETTINGS, ProcessType, Release, RunSettings, SettingError, service_name,
+};
 use kit_http::ApiError;
 
 use super::files;
@@ -75,6 +77,15 @@ pub(super) fn check(release: &Release, current: &Release) -> Result<()> {
             Error::field("meta", format!("has invalid settings for process type {name:?}"))
         })?;
         settings.validate().map_err(|it| Error::invalid(format!("cannot change {name}: {it}")))?;
+    }
+    for (key, text) in &release.meta {
+        if let Some(name) = key.strip_prefix(controller_api::META_RESTART_AFTER)
+            && current.meta.get(key) != Some(text)
+            && controller_api::parse_restart_after(text).is_none()
+        {
+            let error = SettingError::RestartAfter(controller_api::MAX_RESTART_AFTER.as_secs());
+            return Err(Error::invalid(format!("cannot change {name:?}: {error}")));
+        }
     }
     Ok(())
 }

@@ -96,6 +96,7 @@ impl NewRelease<'_> {
         set_ports(&edits, &member.app.name, &mut process);
         self.set_volumes(&edits, &mut process)?;
         release.processes.insert(PROCESS_TYPE.to_owned(), process);
+        release.default_restart_after(current);
         let release = releases::create_in(change, caller, &member.id, release, author).await?;
         releases::rules::startable(&release)?;
         Ok(release)

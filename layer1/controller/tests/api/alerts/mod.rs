@@ -132,6 +132,23 @@ fn statuses(posts: &[(String, Value)]) -> Vec<&str> {
 }
 
 #[tokio::test]
+async fn restarts_of_unhealthy_jobs_send_one_alert_and_one_all_clear() {
+    let it = Fixture::start().await;
+    let _worker = it.worker(None).await;
+    it.channel("/apps/demo", "demo", "webhook").await;
+    let reason = format!("{}60 s", controller_api::UNHEALTHY_PREFIX);
+    for (number, want) in [(1, &["firing"][..]), (2, &[])] {
+        it.exit(number, 137, Some(&reason)).await;
+        assert_eq!(statuses(&it.settle().await), want);
+    }
+    let alert = it.server.get("/apps/demo/alerts").await.json()[0].take();
+    assert_eq!((&alert["kind"], &alert["cause"]), (&json!("unhealthy"), &json!(reason)));
+    it.server.sql("UPDATE jobs SET updated_at = updated_at - interval '20 minutes'").await;
+    assert_eq!(statuses(&it.settle().await), ["resolved"]);
+    it.stop().await;
+}
+
+#[tokio::test]
 async fn a_crash_loop_sends_one_alert_and_one_all_clear_across_killed_workers() {
     let it = Fixture::start().await;
     let (first, second) = (it.worker(None).await, it.worker(None).await);

@@ -7,7 +7,8 @@ use axum::Router;
 use axum::extract::Path;
 use controller_api::{
     AppInfo, AppUpdate, Deployment, HealthCheck, LimitError, LimitsChange, META_DEPLOY_BATCH_SIZE,
-    MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role, Strategy, parse_limit,
+    MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role, RunSettingsChange, Strategy,
+    parse_limit,
 };
 use kit_http::routing::{get, post};
 use kit_units::format_size;
@@ -45,6 +46,7 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/maintenance/off", post(end_maintenance))
         .route("/apps/{app}/processes/{name}/limits", post(set_limits))
         .route("/apps/{app}/processes/{name}/check", post(set_check))
+        .route("/apps/{app}/processes/{name}/restart-after", post(set_restart_after))
         .route("/apps/{app}/processes/{name}/stop-timeout", post(set_stop_timeout))
         .route("/apps/{app}/rename", post(rename))
         .route("/apps/{app}/move", post(move_to_team))
@@ -65,6 +67,8 @@ struct Process {
     check: Option<HealthCheck>,
     /// It takes precedence over the check of the port.
     command_check: Option<controller_api::CommandCheck>,
+    /// In seconds, where 0 means never. `None` without a health check.
+    restart_after: Option<u64>,
     stop_timeout: u64,
 }
 
@@ -80,6 +84,9 @@ impl Process {
             limits: LIMITS.map(limit).into(),
             check: has_port.then(|| process.check().cloned().unwrap_or_default()),
             command_check: release.run_settings(name).check,
+            restart_after: release
+                .has_check(name)
+                .then(|| release.restart_after(name).unwrap_or_default().as_secs()),
             stop_timeout: process.effective_stop_timeout().as_secs(),
         }
     }
@@ -91,6 +98,13 @@ impl Process {
     fn limits_text(&self) -> String {
         let set = self.limits.iter().filter(|limit| !limit.value.is_empty());
         set.map(|limit| format!("{} {}", limit.label, limit.value)).collect::<Vec<_>>().join(" · ")
+    }
+
+    fn restart_text(&self) -> String {
+        match self.restart_after {
+            None | Some(0) => "They get no requests, and are not restarted".to_owned(),
+            Some(seconds) => format!("Restarted after failing the health check for {seconds} s"),
+        }
     }
 
     fn check_text(&self) -> String {
@@ -282,6 +296,20 @@ fn edit_check(current: HealthCheck, fields: &Fields) -> Result<Option<HealthChec
         interval: Duration::from_secs(number::<u32>(fields, "interval")?.into()).into(),
         ..kept
     }))
+}
+
+async fn set_restart_after(
+    Api(api): Api,
+    Path((app, name)): ProcessPath,
+    fields: Fields,
+) -> Result<Done> {
+    let time = Duration::from_secs(fields.parse::<u32>("seconds", "a number of seconds")?.into());
+    controller_api::Release::default()
+        .set_restart_after(&name, time)
+        .map_err(|it| Error::field("seconds", it.to_string()))?;
+    let change = RunSettingsChange { restart_after: Some(time.into()), ..Default::default() };
+    let started = api.change_run_settings(&app, &name, &change).await;
+    Ok(changed(started.map_err(release::refusal)?.as_ref()))
 }
 
 async fn set_stop_timeout(
