@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Semaphore;
@@ -16,6 +16,8 @@ use crate::limits::Limits;
 #[derive(Debug)]
 pub(crate) struct Quota {
     now: AtomicUsize,
+    /// Set when a permit is returned.
+    used: AtomicBool,
     most: usize,
 }
 
@@ -25,7 +27,7 @@ pub(crate) struct Permit(Arc<Quota>);
 
 impl Quota {
     pub(crate) fn new(most: usize) -> Arc<Self> {
-        Arc::new(Self { now: AtomicUsize::new(0), most })
+        Arc::new(Self { now: AtomicUsize::new(0), used: AtomicBool::new(false), most })
     }
 
     /// None when all permits are in use.
@@ -34,20 +36,33 @@ impl Quota {
     }
 
     /// None when all permits are in use, or as many as `bound`.
-    fn acquire_below(self: &Arc<Self>, bound: usize) -> Option<Permit> {
+    pub(crate) fn acquire_below(self: &Arc<Self>, bound: usize) -> Option<Permit> {
         let more = |now: usize| (now < self.most.min(bound)).then_some(now + 1);
         let counted = self.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more);
         counted.is_ok().then(|| Permit(self.clone()))
     }
 
-    fn free(&self) -> usize {
+    pub(crate) fn free(&self) -> usize {
         self.most.saturating_sub(self.now.load(Ordering::Relaxed))
+    }
+
+    /// The number of permits in use.
+    pub(crate) fn count(&self) -> usize {
+        self.now.load(Ordering::Acquire)
+    }
+
+    /// Whether a permit was in use at any time since the previous call.
+    pub(crate) fn take_used(&self) -> bool {
+        // In this order, a permit that is being returned is seen in at least one of both.
+        let is_in_use = self.count() > 0;
+        self.used.swap(false, Ordering::Relaxed) || is_in_use
     }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.0.now.fetch_sub(1, Ordering::Relaxed);
+        self.0.used.store(true, Ordering::Relaxed);
+        self.0.now.fetch_sub(1, Ordering::Release);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The router's own HTTP API: status, applied routes, request counters and events.
+//! The router's own HTTP API: status, applied routes, request counters, demand and events.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,6 +18,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::core::StatusReport;
 use crate::counters::Counters;
+use crate::demand::Demand;
 use crate::events::EventHub;
 use crate::tcp::TcpRoutes;
 use crate::udp::UdpRoutes;
@@ -32,6 +33,7 @@ pub(crate) struct Api {
     pub(crate) udp: UdpRoutes,
     pub(crate) workers: Vec<Arc<Worker>>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) demand: Arc<Demand>,
 }
 
 impl Api {
@@ -42,7 +44,8 @@ impl Api {
             async move { status }
         });
         let all = status.route("/routes", get(applied_routes)).route("/events", get(events));
-        kit_http::finish(all.route("/counters", get(counters)).with_state(self))
+        let all = all.route("/counters", get(counters)).route("/demand", get(demand));
+        kit_http::finish(all.with_state(self))
     }
 
     /// A running router is healthy, because it serves the routes that it has: a load balancer must not drop all routers
@@ -88,6 +91,10 @@ async fn counters(
     Query(wanted): Query<CounterQuery>,
 ) -> Json<RouterCounters> {
     Json(api.counters.read(wanted.app.as_deref()))
+}
+
+async fn demand(State(api): State<Api>) -> Response {
+    sse::response(api.demand.reports().map(|report| sse::Event::json(&report)))
 }
 
 #[derive(Debug, Deserialize)]

@@ -129,7 +129,7 @@ impl Core {
         let mut trim = tokio::time::interval(TRIM);
         loop {
             tokio::select! {
-                () = tasks.stopping() => return,
+                () = tasks.stopping() => return self.shared.demand.stopping.cancel(),
                 () = drained.notified() => self.services.forget_drained(),
                 _ = trim.tick() => {
                     self.services.trim(self.shared.tick(), ticks(self.shared.limits.backend_idle_timeout));
@@ -199,7 +199,8 @@ impl Core {
 
     /// Builds and publishes the table, then updates everything that depends on it.
     fn publish(&mut self) {
-        let reported = self.wanted.values().filter(|route| route.drain_backends);
+        // Going to sleep must not break a request that has just arrived, so it needs draining too.
+        let reported = self.wanted.values().filter(|route| route.drain_backends || route.sleeps);
         let reported: BTreeSet<&str> = reported.map(|route| route.service.as_str()).collect();
         self.services.route_to(self.wanted.values().map(|route| route.service.as_str()), &reported);
         let (routes, counters) = (self.wanted.values(), &self.shared.counters);
@@ -207,6 +208,7 @@ impl Core {
         counters.retain(|id| self.wanted.contains_key(id));
         self.shared.tables.publish(&Arc::new(built.table));
         self.services.leave_unrouted();
+        self.publish_services();
         self.tcp.listen_on(&built.tcp_ports);
         self.udp.listen_on(&built.udp_ports);
         let unserved = |id: &RouteId| built.unserved.contains(id);
@@ -225,6 +227,19 @@ impl Core {
         status_report.applied = Arc::new(self.wanted.values().cloned().collect());
         drop(status_report);
         self.count_backends();
+    }
+
+    /// Lists the services whose demand is reported. It follows the table, so that a service is reported as
+    /// sleeping only when its requests are held.
+    fn publish_services(&self) {
+        let mut sleeps = BTreeMap::<&str, bool>::new();
+        for route in self.wanted.values() {
+            *sleeps.entry(&route.service).or_default() |= route.sleeps;
+        }
+        let services = sleeps.into_iter();
+        let services =
+            services.filter_map(|(name, sleeps)| Some((self.services.service(name)?, sleeps)));
+        self.shared.demand.set_services(services.collect());
     }
 
     /// Publishes an event for each route that is served from now on or not any more.

@@ -2,7 +2,7 @@
 //!
 //! It serves the saved routes at once and makes no calls to other components during a request: a
 //! [`RouteSource`] and a [`BackendSource`] deliver changes in the background. Health checks are discoverd's
-//! task. There is no caching and no compression.
+//! task. There is no caching.
 //!
 //! [`start`] creates everything; `core` builds the table from the sources; `worker` owns the connections of
 //! one thread; `http` answers requests; `tcp` and `udp` serve the routes with ports of their own.
@@ -19,6 +19,7 @@ mod config;
 mod connection;
 mod core;
 mod counters;
+mod demand;
 mod disk;
 mod events;
 mod health;
@@ -32,6 +33,8 @@ mod pool;
 mod proxy_protocol;
 mod server;
 mod service;
+mod signal;
+mod small_writes;
 mod source;
 mod steering;
 mod sticky;

@@ -7,6 +7,9 @@ use std::time::Duration;
 /// directory, streams from controller and discoverd.
 const RESERVED_FILES: usize = 2048;
 
+/// One service's share of [`Limits::encoders`].
+pub(crate) const ENCODERS_PER_SERVICE: usize = 64;
+
 /// The default for tests, which do not ask the kernel.
 const DEFAULT_FILES: usize = 10_000;
 
@@ -37,6 +40,8 @@ pub struct Limits {
     pub backend_idle_timeout: Duration,
     /// For reading the rest of a request after its response, without which the client could lose the response.
     pub linger_timeout: Duration,
+    /// For a sleeping service to accept a request that waits for it.
+    pub wake_timeout: Duration,
     /// The maximum size of a request's or response's head, and of each buffer of a connection or stream.
     pub head_bytes: usize,
     /// The maximum number of headers.
@@ -55,8 +60,14 @@ pub struct Limits {
     pub requests_per_address: usize,
     /// Concurrent requests to one service.
     pub requests_per_service: usize,
+    /// Requests that wait for sleeping services. They also count as concurrent requests.
+    pub waiting: usize,
+    /// Requests that wait for one sleeping service.
+    pub waiting_per_service: usize,
     /// Idle connections to all backends.
     pub idle_backends: usize,
+    /// Responses that are being compressed. Further ones are sent uncompressed.
+    pub encoders: usize,
 }
 
 impl Limits {
@@ -78,6 +89,7 @@ impl Limits {
             client_idle_timeout_when_full: Duration::from_secs(5),
             backend_idle_timeout: Duration::from_secs(90),
             linger_timeout: Duration::from_secs(5),
+            wake_timeout: Duration::from_secs(60),
             head_bytes: 64 * 1024,
             head_lines: 1024,
             streams: 128,
@@ -87,7 +99,10 @@ impl Limits {
             requests,
             requests_per_address: requests / 4,
             requests_per_service: requests / 2,
+            waiting: (requests / 2).min(4096),
+            waiting_per_service: (requests / 4).min(1024),
             idle_backends: connections / 10,
+            encoders: 2 * ENCODERS_PER_SERVICE,
         }
     }
 
@@ -127,6 +142,7 @@ mod tests {
             assert!(limits.clients_per_address < limits.clients);
             assert!(limits.requests_per_address < limits.requests);
             assert!(limits.requests_per_service < limits.requests);
+            assert!((200..=limits.waiting / 2).contains(&limits.waiting_per_service));
             let one_connection = usize::try_from(limits.streams).unwrap();
             assert!(one_connection < limits.requests_per_address);
             let kept = usize::from(router_api::TCP_PORTS.end() - router_api::TCP_PORTS.start()) + 1;

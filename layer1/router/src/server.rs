@@ -11,7 +11,7 @@ use kit_tasks::{Running, Tasks};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 
-use crate::admission::Admission;
+use crate::admission::{Admission, Quota};
 use crate::api::Api;
 use crate::app_log::AppLog;
 use crate::certificates::{Acceptor, ClusterCertificates};
@@ -22,6 +22,7 @@ use crate::core::{
     touch_backends,
 };
 use crate::counters::{Counters, report_at_shutdown};
+use crate::demand::Demand;
 use crate::disk::Disk;
 use crate::events::EventHub;
 use crate::http::Pages;
@@ -189,7 +190,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     let (mut addrs, http_addr) = (sockets.addrs.clone(), sockets.plain);
     let (working, workers_ended) = mpsc::channel(1);
     let workers = sockets.spawn_workers(&shared, config.workers, &working, &node)?;
-    let counters = shared.counters.clone();
+    let (counters, demand) = (shared.counters.clone(), shared.demand.clone());
     if let Some(registration) = &deps.registration {
         let aggregators = logaggregator_api::Client::new(registration.client.clone());
         let report = report_at_shutdown(counters.clone(), aggregators, workers_ended, node.clone());
@@ -210,7 +211,8 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     if let Some(url) = config.error_page_url.clone() {
         node.spawn_until_stop("error-page", save_page(url, disk, shared));
     }
-    let api = Api { hub, status_report, tcp, udp, workers, counters }.router(&config.version);
+    let api =
+        Api { hub, status_report, tcp, udp, workers, counters, demand }.router(&config.version);
     let api = callers::guard(api, deps.host.clone());
     let api = kit_http::serve(&node, tokio::net::TcpListener::from_std(api_socket)?, api)?;
     addrs.push(api.addr());
@@ -239,9 +241,11 @@ fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>) -> Arc<Shared> {
         pages,
         limits: config.limits,
         admission: Admission::new(config.limits),
+        encoders: Quota::new(config.limits.encoders),
         app_log: AppLog::default(),
         health: Arc::default(),
         counters: Arc::new(Counters::new(config.workers, deps.clock.clone())),
+        demand: Demand::new(&config.limits),
         proxy_protocol: config.proxy_protocol,
         trusted_proxies: config.trusted_proxies.clone(),
         https_port: OnceLock::new(),

@@ -10,6 +10,8 @@ use routes::{BackendChoice, InFlight};
 use tokio::sync::Notify;
 
 use crate::admission::Quota;
+use crate::demand::Activity;
+use crate::limits::ENCODERS_PER_SERVICE;
 use crate::pool::{Pool, Protocol, Tick};
 
 /// For this many ticks a backend that could not be connected to is tried after all others. Its host may be
@@ -21,6 +23,9 @@ const AVOIDED_TICKS: Tick = 5;
 pub(crate) struct Service {
     pub(crate) name: String,
     pub(crate) requests: Arc<Quota>,
+    /// Responses that are being compressed.
+    pub(crate) encoders: Arc<Quota>,
+    pub(crate) activity: Activity,
     backends: RwLock<Arc<Backends>>,
     failure_lines: FailureLines,
 }
@@ -66,6 +71,8 @@ impl Service {
         Self {
             name: name.to_owned(),
             requests: Quota::new(most_requests),
+            encoders: Quota::new(ENCODERS_PER_SERVICE),
+            activity: Activity::default(),
             backends: RwLock::default(),
             failure_lines: FailureLines::default(),
         }
@@ -90,6 +97,7 @@ impl Service {
 
     pub(crate) fn set_backends(&self, backends: Backends) {
         *self.backends.write() = Arc::new(backends);
+        self.activity.backends_changed.notify_waiters();
     }
 }
 

@@ -38,7 +38,10 @@ pub(crate) struct Target {
     pub(crate) redirect: Option<Redirect>,
     /// The route's path, if it is removed from requests.
     pub(crate) strip: Option<PathPrefix>,
+    pub(crate) compress: bool,
     pub(crate) maintenance: Option<MaintenancePage>,
+    /// Whether requests are held while the service has no backend.
+    pub(crate) sleeps: bool,
     pub(crate) counter: Arc<RouteCounter>,
 }
 

@@ -17,10 +17,11 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::admission::Admission;
+use crate::admission::{Admission, Quota};
 use crate::app_log::AppLog;
 use crate::connection::{self, ConnectionState, Listener};
 use crate::counters::Counters;
+use crate::demand::Demand;
 use crate::health::HealthCheck;
 use crate::http::Pages;
 use crate::limits::Limits;
@@ -36,9 +37,12 @@ pub(crate) struct Shared {
     pub(crate) pages: Pages,
     pub(crate) limits: Limits,
     pub(crate) admission: Arc<Admission>,
+    /// Responses that are being compressed.
+    pub(crate) encoders: Arc<Quota>,
     pub(crate) app_log: AppLog,
     pub(crate) health: Arc<HealthCheck>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) demand: Arc<Demand>,
     pub(crate) proxy_protocol: bool,
     pub(crate) trusted_proxies: Vec<Network>,
     /// The default HTTPS port, known once it is listened on.
@@ -98,10 +102,15 @@ impl Worker {
         self.now.load(Ordering::Relaxed)
     }
 
+    /// Whether the router's memory was nearly used up at the last check.
+    pub(crate) fn is_memory_scarce(&self) -> bool {
+        self.is_memory_scarce.load(Ordering::Relaxed)
+    }
+
     /// How long a client may leave data unread.
     pub(crate) fn client_write_timeout(&self) -> Duration {
         let limits = &self.shared.limits;
-        match self.is_memory_scarce.load(Ordering::Relaxed) {
+        match self.is_memory_scarce() {
             true => limits.client_write_timeout_when_full,
             false => limits.client_write_timeout,
         }
@@ -155,6 +164,7 @@ pub(crate) fn spawn(
             }
         });
         drop(runtime);
+        kit_allocator::disable_thread_cache();
         // The receiver is gone if its task was aborted.
         let _ = end.send(());
     })?;
@@ -196,6 +206,7 @@ async fn sweep(worker: &Worker) {
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         interval.tick().await;
+        kit_allocator::renew_thread_cache();
         let now = worker.shared.tick();
         worker.now.store(now, Ordering::Relaxed);
         // Idle clients have less time while others wait for a connection.

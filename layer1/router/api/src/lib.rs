@@ -1,11 +1,12 @@
 //! Types of the routes' API: [`Route`] and [`Certificate`] as the controller stores and streams them,
-//! [`Event`] and [`Backend`] as routers report them, and the error messages for invalid routes.
+//! [`Event`], [`Backend`] and [`DemandReport`] as routers report them, and the error messages for invalid routes.
 //!
 //! Matching is in the crate `routes`, sockets are in `router`, and storage is in the controller.
 #![forbid(unsafe_code)]
 
 mod certificate;
 mod counters;
+mod demand;
 mod domain;
 mod event;
 mod maintenance;
@@ -22,6 +23,7 @@ pub use counters::{
     LATENCY_BOUNDS_MICROS, LATENCY_BUCKETS, RequestCounts, RouteCounters, RouterCounters,
     STATUS_CLASSES,
 };
+pub use demand::{DEMAND_INTERVAL, DemandReport, DemandStream, ServiceDemand};
 pub use domain::{DomainName, DomainProblem};
 pub use event::{Backend, Event, EventKind, UnknownEventKind};
 pub use maintenance::Maintenance;

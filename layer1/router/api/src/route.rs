@@ -108,9 +108,17 @@ pub struct Route {
     /// `redirect_to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_limit: Option<String>,
+    /// HTTP: whether the router compresses text responses. A new route without this member and without `created_at`
+    /// compresses, unless it belongs to a system app. An update without this member keeps the old value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compress: Option<bool>,
     /// HTTP: present while the route's app is in maintenance mode. Set by the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
+    /// HTTP: the service may be scaled to zero while idle, so routers hold requests until it has a backend. Set by the
+    /// controller.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub sleeps: bool,
     /// HTTP: the state of the domain's automatic certificate. Set by the controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub managed_certificate: Option<ManagedCertificate>,
@@ -165,7 +173,9 @@ impl Route {
             redirect_to: None,
             strip_prefix: None,
             rate_limit: None,
+            compress: None,
             maintenance: None,
+            sleeps: false,
             managed_certificate: None,
             shadowed: false,
             restricted: false,
@@ -251,6 +261,10 @@ impl Route {
         self.strip_prefix == Some(true)
     }
 
+    pub fn compresses(&self) -> bool {
+        self.compress == Some(true)
+    }
+
     /// Validates the route like [`Route::check`], and converts domain and path to their normal form.
     pub fn normalize(&mut self) -> Result<(), RouteRefusal> {
         self.check()?;
@@ -260,6 +274,7 @@ impl Route {
         }
         self.redirect_to = self.redirect_domain()?.map(String::from);
         self.strip_prefix = self.strip_prefix.filter(|is_on| *is_on);
+        self.compress = self.compress.filter(|is_on| *is_on);
         self.rate_limit = self.parsed_rate_limit()?.map(|limit| limit.to_string());
         Ok(())
     }
@@ -271,6 +286,9 @@ impl Route {
         if self.parsed_rate_limit()?.is_some() {
             return Err(RouteRefusal::Invalid("a tcp route cannot have a rate limit"));
         }
+        if self.compresses() {
+            return Err(RouteRefusal::Invalid("a tcp route cannot compress responses"));
+        }
         match self.port {
             80 | 443 => Err(RouteRefusal::ReservedPort),
             0..=MAX_TCP_PORT => Ok(()),
@@ -280,6 +298,7 @@ impl Route {
 
     fn check_udp(&self) -> Result<(), RouteRefusal> {
         let is_http_only = self.strips_prefix()
+            || self.compresses()
             || self.redirect_domain()?.is_some()
             || self.parsed_rate_limit()?.is_some()
             || self.settings.as_ref().is_some_and(|settings| !settings.is_default());

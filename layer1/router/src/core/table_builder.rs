@@ -180,7 +180,9 @@ fn target(
         challenge: challenge(route),
         redirect,
         strip,
+        compress: route.compresses(),
         maintenance,
+        sleeps: route.sleeps,
         counter,
     })
 }

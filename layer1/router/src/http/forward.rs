@@ -2,6 +2,7 @@
 //! If an idle connection turns out to be closed, a new one to the same backend is used, provided that nothing
 //! was sent or that the request may be repeated.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use ::http::{HeaderMap, Method, Request, Response, Uri, Version};
@@ -9,6 +10,7 @@ use hyper::body::Incoming;
 
 use super::body::{Forwarded, ReplyBody};
 use super::gateway_error::GatewayError;
+use super::hold::Hold;
 use super::request_body::{RequestBody, Upload, in_time};
 use super::{prefix, request};
 use crate::connection::Peer;
@@ -27,7 +29,7 @@ pub(super) async fn serve(
     worker: &Arc<Worker>,
     peer: &Arc<Peer>,
     target: &Arc<Target>,
-    mut incoming: Request<Incoming>,
+    mut incoming: Box<Request<Incoming>>,
 ) -> Result<Response<ReplyBody>, GatewayError> {
     request::remove_hop_by_hop(incoming.headers_mut(), false);
     request::set_forwarded(incoming.headers_mut(), worker, peer);
@@ -36,7 +38,7 @@ pub(super) async fn serve(
     let protocol = request::protocol_of(incoming.headers());
     let token =
         if target.sticky { sticky::token_of(incoming.headers()).map(str::to_owned) } else { None };
-    let outgoing = incoming.map(|body| RequestBody::client(body, worker, peer));
+    let outgoing = Box::new((*incoming).map(|body| RequestBody::client(body, worker, peer)));
     let (guard, sender, response) =
         send(worker, target, token.as_deref(), (outgoing, protocol)).await?;
     finish(worker, target, token.as_deref(), guard, sender, response)
@@ -49,31 +51,40 @@ async fn send(
     worker: &Arc<Worker>,
     target: &Arc<Target>,
     token: Option<&str>,
-    (mut outgoing, protocol): (Request<RequestBody>, Protocol),
+    (mut outgoing, protocol): (Box<Request<RequestBody>>, Protocol),
 ) -> Result<Sent, GatewayError> {
     let mut failure = GatewayError::NoInstance;
     let mut search =
         BackendSearch::new(&target.service, target.leader, worker.seed(), worker.now());
-    while let Some(guard) = search.next(token) {
-        let backend = guard.backend.clone();
+    let mut hold = Hold::default();
+    loop {
+        let Some(guard) = search.next(token) else {
+            hold.wait(worker, target, failure).await?;
+            failure = GatewayError::NoInstance;
+            search =
+                BackendSearch::new(&target.service, target.leader, worker.seed(), worker.now());
+            continue;
+        };
+        let backend = &guard.backend;
         if !target.disable_keep_alives
-            && let Some(sender) = kept(worker, &backend, (&outgoing, protocol))
+            && let Some(sender) = kept(worker, backend, (&outgoing, protocol))
         {
-            match send_on_idle(worker, &backend, sender, outgoing).await {
+            match send_on_idle(worker, backend, sender, outgoing).await {
                 Ok((sender, response)) => return Ok((guard, sender, response)),
                 Err(ReuseError::Final(failure)) => return Err(failure),
-                Err(ReuseError::Retry(request)) => outgoing = *request,
+                Err(ReuseError::Retry(request)) => outgoing = request,
             }
         }
-        match connect(worker, &backend, protocol).await {
+        // Boxed, so that the futures of requests on idle connections do not grow.
+        match Box::pin(connect(worker, backend, protocol)).await {
             Ok(sender) => {
-                let (sender, response) = send_on_new(worker, &backend, sender, outgoing).await?;
+                let (sender, response) =
+                    Box::pin(send_on_new(worker, backend, sender, *outgoing)).await?;
                 return Ok((guard, sender, response));
             }
-            Err(error) => failure = GatewayError::Unreachable(backend, error),
+            Err(error) => failure = GatewayError::Unreachable(backend.clone(), error),
         }
     }
-    Err(failure)
 }
 
 /// An idle connection that suits the request.
@@ -105,12 +116,14 @@ async fn send_on_idle(
     worker: &Worker,
     backend: &Arc<Backend>,
     mut sender: Sender,
-    outgoing: Request<RequestBody>,
+    outgoing: Box<Request<RequestBody>>,
 ) -> Result<(Sender, Response<Incoming>), ReuseError> {
     let copy = is_repeatable(&outgoing).then(|| RepeatableHead::of(&outgoing));
     let (upload, protocol) = (outgoing.body().upload(), sender.protocol());
-    let response = sender.try_send(outgoing);
-    let response = in_time(worker, (backend, protocol), upload.as_deref(), response).await;
+    let response = {
+        let response = pin!(sender.try_send(outgoing));
+        in_time(worker, (backend, protocol), upload.as_deref(), response).await
+    };
     let mut error = match response.map_err(ReuseError::Final)? {
         Ok(response) => return Ok((sender, response)),
         Err(error) => error,

@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::hold::HoldError;
 use crate::admission::LimitReached;
 use crate::service::{Backend, Service};
 
@@ -27,6 +28,8 @@ pub(crate) enum GatewayError {
     RouteTimeout(Duration),
     /// The request would exceed a limit of concurrent requests and tunnels.
     LimitReached(LimitReached),
+    /// A service that may sleep has this error, and the request cannot be held any longer.
+    NotWoken(Box<GatewayError>, HoldError),
 }
 
 impl GatewayError {
@@ -39,6 +42,7 @@ impl GatewayError {
                 "The application did not return a valid response."
             }
             Self::Timeout(..) | Self::RouteTimeout(_) => "The application did not respond in time.",
+            Self::NotWoken(..) => "The application has not started yet.",
             Self::LimitReached(_) => "There are too many requests at the moment.",
         }
     }
@@ -79,6 +83,9 @@ impl fmt::Display for ErrorText<'_> {
                     "{service} did not respond within the route's timeout of {} seconds",
                     limit.as_secs()
                 )
+            }
+            GatewayError::NotWoken(error, reason) => {
+                write!(f, "{}, and {reason}", ErrorText { error, service })
             }
             GatewayError::LimitReached(LimitReached::Address) => {
                 f.write_str("too many concurrent requests from one address")

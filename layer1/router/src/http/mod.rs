@@ -3,8 +3,10 @@
 
 mod access;
 mod body;
+mod compression;
 mod forward;
 mod gateway_error;
+mod hold;
 mod prefix;
 mod redirect;
 mod reply;
@@ -17,7 +19,7 @@ mod upgrade;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ::http::header::{CONNECTION, CONTENT_LENGTH};
+use ::http::header::{CONNECTION, CONTENT_LENGTH, RETRY_AFTER};
 use ::http::{HeaderValue, Method, Request, Response, Version};
 use http_body::Body as _;
 use hyper::body::Incoming;
@@ -27,6 +29,7 @@ pub(crate) use reply::Pages;
 pub(crate) use request::convert;
 pub(crate) use request_body::{RequestBody, Upload};
 
+use self::compression::Negotiation;
 use self::gateway_error::GatewayError;
 use self::request_log::{AccessLogEntry, RequestInfo};
 use self::router_line::RouterLine;
@@ -39,7 +42,7 @@ use crate::worker::Worker;
 pub(crate) async fn serve(
     worker: &Arc<Worker>,
     peer: &Arc<Peer>,
-    request: Request<Incoming>,
+    request: Box<Request<Incoming>>,
 ) -> Response<ReplyBody> {
     let is_head = request.method() == Method::HEAD;
     let mut response = respond(worker, peer, request).await;
@@ -53,7 +56,7 @@ pub(crate) async fn serve(
 async fn respond(
     worker: &Arc<Worker>,
     peer: &Arc<Peer>,
-    mut request: Request<Incoming>,
+    mut request: Box<Request<Incoming>>,
 ) -> Response<ReplyBody> {
     let begun = worker.shared.clock.mono();
     if request.version() == Version::HTTP_2 {
@@ -99,8 +102,12 @@ async fn respond(
         counted.set_status(response.status());
         return router_line::attach(line, response.map(|body| body.with_log_entry(entry)));
     }
+    let negotiation = (target.compress && !is_upgrade).then(|| Negotiation::start(&mut request));
     let response = match answer(worker, peer, (&target, is_upgrade), request).await {
         Ok((mut response, permits)) => {
+            if let Some(negotiation) = &negotiation {
+                negotiation.finish(worker, &target, &mut response);
+            }
             access::add_hsts(&target, is_https, response.headers_mut());
             if let Some(host) = original_host {
                 prefix::restore_location(&target, &host, response.headers_mut());
@@ -119,6 +126,9 @@ async fn respond(
                 None => request_log::log_failure(worker, &target, &info, &failure),
             }
             let mut response = worker.shared.pages.unavailable(&info, failure.for_visitors());
+            if matches!(failure, GatewayError::NotWoken(..)) {
+                response.headers_mut().insert(RETRY_AFTER, hold::RETRY_AFTER);
+            }
             if is_upgrade {
                 response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
             }
@@ -134,21 +144,21 @@ async fn answer(
     worker: &Arc<Worker>,
     peer: &Arc<Peer>,
     (target, is_upgrade): (&Arc<Target>, bool),
-    request: Request<Incoming>,
+    request: Box<Request<Incoming>>,
 ) -> Result<(Response<ReplyBody>, Arc<RequestPermits>), GatewayError> {
     let (admission, address) = (&worker.shared.admission, peer.address_permit.as_ref());
     let permits = admission.admit_request(address, &target.service.requests);
     let permits = Arc::new(permits.map_err(GatewayError::LimitReached)?);
     let response = async {
         if is_upgrade {
-            upgrade::serve(worker, peer, target, &permits, request).await
+            Box::pin(upgrade::serve(worker, peer, target, &permits, *request)).await
         } else {
             forward::serve(worker, peer, target, request).await
         }
     };
     let limit = target.settings.as_ref().and_then(|settings| settings.response_timeout);
     let response = match limit.map(|seconds| Duration::from_secs(seconds.into())) {
-        Some(limit) => match tokio::time::timeout(limit, response).await {
+        Some(limit) => match Box::pin(tokio::time::timeout(limit, response)).await {
             Ok(response) => response,
             Err(_) => Err(GatewayError::RouteTimeout(limit)),
         },

@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use super::body::{Forwarded, ReplyBody};
 use super::forward::{add_cookie, failure};
 use super::gateway_error::GatewayError;
+use super::hold::Hold;
 use super::request_body::{RequestBody, in_time};
 use super::{prefix, request};
 use crate::admission::RequestPermits;
@@ -37,7 +38,13 @@ pub(super) async fn serve(
     prefix::set_header(target, incoming.headers_mut());
     let token =
         if target.sticky { sticky::token_of(incoming.headers()).map(str::to_owned) } else { None };
-    let (guard, mut sender) = connect(worker, target, token.as_deref()).await?;
+    let mut hold = Hold::default();
+    let (guard, mut sender) = loop {
+        match connect(worker, target, token.as_deref()).await {
+            Ok(connected) => break connected,
+            Err(failure) => hold.wait(worker, target, failure).await?,
+        }
+    };
     let outgoing = incoming.map(|body| RequestBody::client(body, worker, peer));
     let (backend, upload) = ((&guard.backend, Protocol::Http1), outgoing.body().upload());
     let response = sender.send(outgoing);
