@@ -14,7 +14,7 @@ pub struct Policy {
 pub struct Autoscale {
     pub min: u32,
     pub max: u32,
-    /// Concurrent requests.
+    /// The number of concurrent requests.
     pub requests: Option<u32>,
     /// Percent of one CPU.
     pub cpu: Option<u32>,

@@ -182,7 +182,7 @@ pub(crate) async fn delete_all_of(change: &mut Change<'_>, app: &AppId) -> Resul
     routes::announce_services(change, &held).await
 }
 
-/// The newest first.
+/// An app's decisions, the newest first.
 pub(crate) async fn decisions(db: &impl Db, app: &AppId) -> Result<Vec<ScalingDecision>> {
     let query = "SELECT type, from_count, to_count, reason, created_at FROM scaling_decisions \
          WHERE app_id = $1::text::uuid ORDER BY id DESC";
