@@ -11,6 +11,7 @@ mod chain;
 mod observation;
 mod restart;
 mod strategy;
+mod volume_move;
 
 pub use chain::{ChainPeer, ChainStep, chain_step};
 pub use observation::{
@@ -22,6 +23,7 @@ pub use strategy::{
     Counts, DesiredState, Step, Strategy, UnknownStrategy, gradual_rollback_step, next_step,
     rescale, rollback_step,
 };
+pub use volume_move::{MoveAttempt, MoveDecision, MoveFacts, MoveStep, UndoReason, next_move_step};
 
 /// Jobs per process type.
 pub type ProcessCounts = std::collections::BTreeMap<String, u32>;
