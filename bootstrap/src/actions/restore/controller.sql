@@ -48,6 +48,15 @@ DO $$ BEGIN
     END IF;
 END $$;
 
+-- The hosts of a move are gone, and each volume is restored once.
+DO $$ BEGIN
+    IF to_regclass('volume_moves') IS NOT NULL THEN
+        UPDATE volume_moves SET step = 'failed', finished_at = now(), note = NULL,
+            error = 'the cluster was restored from a backup' WHERE finished_at IS NULL;
+        UPDATE volumes SET move_target = NULL, sealed_for = NULL;
+    END IF;
+END $$;
+
 -- The bootstrap gives the platform's own apps new releases, as if they had none.
 CREATE TEMPORARY TABLE platform AS
     SELECT id FROM apps WHERE deleted_at IS NULL AND meta ->> 'flynn-system-app' = 'true';

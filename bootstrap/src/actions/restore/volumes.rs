@@ -82,10 +82,15 @@ pub(super) async fn restore(
         let created = host.client.volumes().await.map_err(call(action))?;
         sizes.extend(created.into_iter().map(|volume| (volume.id, volume.size)));
     }
-    let rows = volumes
-        .iter()
-        .map(SavedVolume::id)
-        .map(|id| json!({"id": id, "host": placed.get(id), "size": sizes.get(id).unwrap_or(&0)}));
+    let rows = volumes.iter().map(|saved| {
+        let id = saved.id();
+        let mut row =
+            json!({"id": id, "host": placed.get(id), "size": sizes.get(id).unwrap_or(&0)});
+        if let Some(origin) = saved.volume.origin().filter(|origin| *origin != id) {
+            row["origin"] = origin.into();
+        }
+        row
+    });
     let rows = serde_json::Value::from_iter(rows).to_string().replace('\'', "''");
     let records =
         format!("CREATE TEMPORARY TABLE saved AS SELECT '{rows}'::jsonb AS list;\n{RECORDS}");

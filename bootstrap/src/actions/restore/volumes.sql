@@ -1,8 +1,15 @@
 -- Points the records of volumes to their new hosts. The table `saved` lists the backup's volumes, least recently used
 -- first, each with its new host or null, and its size there.
 CREATE TEMPORARY TABLE restored AS
-    SELECT (volume ->> 'id')::uuid AS id, volume ->> 'host' AS host, (volume ->> 'size')::bigint AS size, place
+    SELECT (volume ->> 'id')::uuid AS id, volume ->> 'host' AS host, (volume ->> 'size')::bigint AS size, place,
+        volume ->> 'origin' AS origin
     FROM saved, jsonb_array_elements(saved.list) WITH ORDINALITY AS each (volume, place);
+
+-- A volume that moved after the controller's database was dumped is saved under its new ID.
+UPDATE volumes SET id = restored.id FROM restored
+    WHERE restored.id NOT IN (SELECT id FROM volumes) AND volumes.id = (
+        SELECT id FROM volumes AS old WHERE coalesce(meta ->> 'flynn-controller.origin', old.id::text) = restored.origin
+            AND decommissioned_at IS NULL AND old.id NOT IN (SELECT id FROM restored) LIMIT 1);
 DELETE FROM volumes WHERE id NOT IN (SELECT id FROM restored);
 
 -- A volume without its files is on a host that does not exist, so that its job waits and does not start empty.

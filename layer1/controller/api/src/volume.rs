@@ -10,6 +10,9 @@ use crate::Timestamp;
 use crate::job::JobUuid;
 use crate::wire::{OrBlank, absent, blank_as_none, lenient, none_as_blank, texts};
 
+/// The key in the metadata of a volume that has moved: its ID before the first move.
+pub const META_VOLUME_ORIGIN: &str = "flynn-controller.origin";
+
 /// The record of a volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -63,6 +66,12 @@ pub struct Volume {
     /// Until when it can be restored, once it was removed or its app was deleted.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub kept_until: Option<Timestamp>,
+    /// The host that it is moving to. For a removed volume, the host that it was moved to.
+    #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
+    pub move_target: Option<HostId>,
+    /// The ID of its copy on that host, from the time when no job may start with this volume.
+    #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
+    pub sealed_for: Option<VolumeId>,
     /// When a job last had it, in the list of all volumes.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub used_at: Option<Timestamp>,
@@ -72,6 +81,12 @@ pub struct Volume {
 }
 
 impl Volume {
+    /// What identifies its data across moves, which change the ID.
+    pub fn origin(&self) -> Option<&str> {
+        let origin = self.meta.get(META_VOLUME_ORIGIN).map(String::as_str);
+        origin.or(self.id.as_ref().map(VolumeId::as_str))
+    }
+
     /// How commands refer to it: by its name, or as `TYPE:PATH`.
     pub fn label(&self) -> String {
         if self.name.is_empty() {

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::compose::operations::IS_WAITING;
+use super::volume_moves::DELAYS_DEPLOYMENT;
 use super::{Db, execute, optional_row, rows};
 use crate::error::{Error, Result};
 
@@ -41,6 +42,8 @@ pub(crate) enum Task {
     Operation { id: OperationId },
     /// Carry out an operation on a compose project.
     Compose { id: OperationId },
+    /// Move volumes to another host.
+    VolumeMove { id: OperationId },
 }
 
 /// A task that this worker has claimed.
@@ -106,7 +109,7 @@ pub(crate) async fn claim(
            AND NOT EXISTS (SELECT 1 FROM hold, deployments JOIN apps ON apps.id = app_id \
              WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
              AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true') \
-           AND {team} <> ALL($2) AND NOT ({is_waiting}) AND NOT ({IS_WAITING}) \
+           AND {team} <> ALL($2) AND NOT ({is_waiting}) AND NOT ({IS_WAITING}) AND NOT {DELAYS_DEPLOYMENT} \
            ORDER BY coalesce(due_at, run_at), id FOR UPDATE SKIP LOCKED LIMIT 1) \
          RETURNING id, claimed_by::text AS token, task, failures, {team} AS team"
     );

@@ -52,6 +52,13 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
     (
+        "volume moves",
+        Age::History,
+        "DELETE FROM volume_moves WHERE id IN ( \
+           SELECT id FROM volume_moves WHERE finished_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
         "compose operations",
         Age::History,
         "DELETE FROM compose_operations WHERE id IN ( \

@@ -15,9 +15,9 @@ use crate::error::{Error, Result};
 
 pub(crate) use self::shared::shared_of;
 
-const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type, state, \
+pub(super) const COLUMNS: &str = "path, delete_on_stop, size, id::text AS id, host_id, type, state, \
      app_id::text AS app_id, release_id::text AS release_id, job_id::text AS job_id, job_type, meta, created_at, \
-     updated_at, decommissioned_at, kept_until, name";
+     updated_at, decommissioned_at, kept_until, name, move_target, sealed_for::text AS sealed_for";
 
 /// For the scheduler: the time of last use, and whether the volume can be destroyed. A
 /// job's row changes for the last time when the job exits.
@@ -91,7 +91,7 @@ pub(crate) async fn grow(change: &Change<'_>, id: &VolumeId, size: i64) -> Resul
     Ok(())
 }
 
-fn from_row(row: &Row) -> Result<Volume> {
+pub(super) fn from_row(row: &Row) -> Result<Volume> {
     Ok(Volume {
         name: rows::text(row, "name")?,
         path: rows::text(row, "path")?,
@@ -110,6 +110,8 @@ fn from_row(row: &Row) -> Result<Volume> {
         updated_at: rows::maybe_time(row, "updated_at")?,
         decommissioned_at: rows::maybe_time(row, "decommissioned_at")?,
         kept_until: rows::maybe_time(row, "kept_until")?,
+        move_target: rows::maybe(row, "move_target")?,
+        sealed_for: rows::maybe(row, "sealed_for")?,
         ..Volume::default()
     })
 }
@@ -149,7 +151,7 @@ pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
 }
 
 /// How long the data of a removed volume or a deleted app is kept.
-const KEPT_DAYS: i32 = 7;
+pub(super) const KEPT_DAYS: i32 = 7;
 
 /// Names volumes of an app: a shared one, or those of which the jobs of a type have one each.
 #[derive(Debug, Default, Deserialize)]

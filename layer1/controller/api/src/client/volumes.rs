@@ -1,10 +1,12 @@
-//! Requests that remove, restore, resize, download and upload an app's volumes.
+//! Requests that remove, restore, resize, move, download and upload an app's volumes.
 
 use kit_http::{ClientError, Request, Response};
 
 use super::path::with_query;
 use super::{Client, path};
-use crate::{ClaimedVolumes, OrphanedVolume, ResizedVolume, Volume, VolumeClaim};
+use crate::{
+    ClaimedVolumes, NewVolumeMove, OrphanedVolume, ResizedVolume, Volume, VolumeClaim, VolumeMove,
+};
 
 impl Client {
     /// The app's volumes that belong in a backup or export. Older controllers respond with 404.
@@ -139,6 +141,31 @@ impl Client {
         query.extend(from.map(|from| ("from", from.to_owned())));
         let action = if from.is_some() { "adopt" } else { "restore" };
         let url = with_query(&path(&["apps", app, "volumes", action]), &query);
+        self.http.call(Request::new(http::Method::POST, &url)).await
+    }
+
+    /// Starts to move a volume to another host.
+    pub async fn move_volume(
+        &self,
+        app: &str,
+        request: &NewVolumeMove,
+    ) -> Result<VolumeMove, ClientError> {
+        let url = path(&["apps", app, "volume-moves"]);
+        self.http.call(Request::new(http::Method::POST, &url).json(request)?).await
+    }
+
+    /// The moves of the volumes that the app's jobs may use, the newest first. Older controllers respond with 404.
+    pub async fn volume_moves(&self, app: &str) -> Result<Vec<VolumeMove>, ClientError> {
+        self.http.get_json(&path(&["apps", app, "volume-moves"])).await
+    }
+
+    pub async fn volume_move(&self, app: &str, id: &str) -> Result<VolumeMove, ClientError> {
+        self.http.get_json(&path(&["apps", app, "volume-moves", id])).await
+    }
+
+    /// Requests that a move is undone. It fails after the switch.
+    pub async fn cancel_volume_move(&self, app: &str, id: &str) -> Result<VolumeMove, ClientError> {
+        let url = path(&["apps", app, "volume-moves", id, "cancel"]);
         self.http.call(Request::new(http::Method::POST, &url)).await
     }
 }

@@ -54,6 +54,7 @@ pub(crate) async fn read(
     controller: &Controller,
     volume: &Volume,
 ) -> Result<BoxStream<'static, Result<Bytes, ClientError>>> {
+    let volume = super::moves::sealed::readable(controller, volume).await?;
     let (id, host) = volume.id.as_ref().zip(volume.host_id.as_ref()).ok_or(Error::NotFound)?;
     let host = find_host(controller, host).await?;
     let archive = host.client.export_volume(id.as_str()).await;

@@ -3,6 +3,7 @@
 pub(crate) mod claim;
 pub(crate) mod files;
 mod inventory;
+pub(crate) mod moves;
 mod removal;
 pub(crate) mod requests;
 mod returning;

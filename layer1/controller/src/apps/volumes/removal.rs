@@ -9,6 +9,7 @@ use kit_ids::AppId;
 use kit_pg::GenericClient;
 use serde::Deserialize;
 
+use super::moves::sealed::unseal;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::Controller;
@@ -57,7 +58,7 @@ pub(crate) async fn restore(
     let app = store::apps::find_id(change.tx(), &app).await?;
     crate::identity::audit::note("volume", name.to_string());
     refuse_taken_name(change.tx(), &app, &name.name).await?;
-    let restored = store::volumes::restore(&change, &app, &name).await?;
+    let mut restored = store::volumes::restore(&change, &app, &name).await?;
     if restored.is_empty() {
         let Name { job_type, path, name } = name;
         let text = if name.is_empty() {
@@ -67,6 +68,7 @@ pub(crate) async fn restore(
         };
         return Err(Error::invalid(text));
     }
+    unseal(&controller, &change, &mut restored).await?;
     store::volumes::shared::release_paths(&change, &app, &restored).await?;
     announce(change, &app, restored).await
 }
@@ -112,7 +114,7 @@ async fn orphaned(
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Source {
-    /// The name or ID of a deleted app, or the ID of one of its volumes.
+    /// The name or ID of a deleted app, or the ID of a removed volume.
     from: String,
 }
 
@@ -140,7 +142,13 @@ pub(crate) async fn adopt(
         (*app_name == from || ids.iter().flatten().any(|id| *id == from)) && name.matches(volume)
     };
     let found = orphaned(change.tx(), &caller, &app).await?.into_iter().find(is_wanted);
-    let found = found.and_then(|it| it.volume.id).ok_or_else(missing)?;
+    // An ID also selects one of the app's own removed volumes, such as the source of a move.
+    let own = store::volumes::of_app(change.tx(), &id).await?.into_iter().find(|it| {
+        it.kept_until.is_some()
+            && name.matches(it)
+            && it.id.as_ref().is_some_and(|id| id.as_str() == from)
+    });
+    let found = found.map(|it| it.volume).or(own).and_then(|it| it.id).ok_or_else(missing)?;
     refuse_taken_name(change.tx(), &id, &name.name).await?;
     let types = std::slice::from_ref(&name.job_type);
     let own = store::volumes::of_types(change.tx(), &id, types).await?;
@@ -153,10 +161,11 @@ pub(crate) async fn adopt(
     }
     crate::identity::audit::note("volume", name.to_string());
     crate::identity::audit::note("from", &from);
-    let adopted = store::volumes::adopt(&change, &app, &found).await?;
+    let mut adopted = store::volumes::adopt(&change, &app, &found).await?;
     if adopted.is_empty() {
         return Err(missing());
     }
+    unseal(&controller, &change, &mut adopted).await?;
     store::volumes::shared::release_paths(&change, &id, &adopted).await?;
     announce(change, &id, adopted).await
 }

@@ -49,6 +49,9 @@ pub(crate) async fn resize(
             "it has {} and cannot shrink. To move the files to a smaller volume, use `flynn cp`",
             format_size(largest)
         )),
+        Some(_) if volumes.iter().any(|volume| volume.move_target.is_some()) => {
+            Some("it is moving to another host. Try again afterwards".to_owned())
+        }
         Some(_) => None,
     };
     if let Some(reason) = refusal {

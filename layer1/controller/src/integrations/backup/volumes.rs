@@ -60,7 +60,7 @@ pub(super) async fn write(
 async fn is_persistent(controller: &Controller, volume: &Volume) -> Result<bool> {
     let volumes =
         store::volumes::persistent(&controller.client().await?, volume.app.as_ref()).await?;
-    Ok(volumes.iter().any(|it| it.id == volume.id))
+    Ok(volumes.iter().any(|it| it.origin() == volume.origin()))
 }
 
 /// Returns the warnings. The outer error aborts the backup; the inner one is why this volume could not be read.

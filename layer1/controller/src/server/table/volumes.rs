@@ -4,7 +4,7 @@ use controller_api as api;
 use controller_api::Role::{Admin, Deployer, Viewer};
 
 use super::row::{Row, delete, get, post, put};
-use crate::apps::volumes::{self, claim, files, size};
+use crate::apps::volumes::{self, claim, files, moves, size};
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
@@ -70,7 +70,7 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<Vec<api::OrphanedVolume>>(),
         post("/apps/{app}/volumes/adopt", App(Admin), volumes::adopt, "Restore the volumes of a deleted app")
             .note("Also requires the role admin on the team of both apps.")
-            .required_query::<String>("from", "The name or ID of the deleted app, or the ID of its volume.")
+            .required_query::<String>("from", "The name or ID of the deleted app, or the ID of its volume or of a removed volume of this app.")
             .query::<String>("type", TYPE)
             .query::<String>("path", PATH)
             .query::<String>("name", NAME)
@@ -91,5 +91,17 @@ pub(super) fn rows() -> Vec<Row> {
         .note("No new job gets the volume.")
         .takes::<api::Volume>().limit(BodyLimit::MEDIUM)
         .returns::<api::Volume>(),
+        post("/apps/{app}/volume-moves", ClusterAdmin, moves::start, "Move a volume to another host")
+            .note("Volumes that must be on the same host move with it. The move continues without its client.")
+            .takes::<api::NewVolumeMove>()
+            .returns::<api::VolumeMove>(),
+        get("/apps/{app}/volume-moves", ClusterAdmin, moves::list, "List the moves of an app's volumes")
+            .note("The newest 100, the newest first.")
+            .returns::<Vec<api::VolumeMove>>(),
+        get("/apps/{app}/volume-moves/{id}", ClusterAdmin, moves::get, "Get a move")
+            .returns::<api::VolumeMove>(),
+        post("/apps/{app}/volume-moves/{id}/cancel", ClusterAdmin, moves::cancel, "Cancel a move")
+            .note("The jobs return to the source host. It fails after the switch.")
+            .returns::<api::VolumeMove>(),
     ]
 }

@@ -46,6 +46,7 @@ const NOT_SECRET: &str = "
     tokens digest principal
     trust_rules claims
     users password_hash
+    volume_moves volumes
     volumes meta
     worker_jobs task";
 

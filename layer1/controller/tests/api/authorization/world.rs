@@ -323,7 +323,9 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
         INSERT INTO operations (id, app_id, request, principal, resources, finished_at, report)
             VALUES ('$operation', '$app_id', '{}', '{}', '{}', now(), '{"id": "$operation", "app": "$app_id",
                 "kind": "add", "provider": "postgres", "status": "complete", "author": "cluster key", "variables": [],
-                "messages": [{"text": "Done.", "is_warning": false}], "created_at": "2020-01-01T00:00:00Z"}')"#;
+                "messages": [{"text": "Done.", "is_warning": false}], "created_at": "2020-01-01T00:00:00Z"}');
+        INSERT INTO volume_moves (id, app_id, apps, source, target, volumes)
+            VALUES ('$operation', '$app_id', ARRAY['$app_id'::uuid], 'host0', 'host1', '[]')"#;
     server.sql(&fill_with(operation, objects)).await;
     let client = server.database.pool().client().await.unwrap();
     let event = "SELECT max(id)::text FROM events WHERE object_type = 'release'";
