@@ -1,7 +1,9 @@
 //! `flynn-host drain`: moves a host's jobs to other hosts and waits until they run there.
 //!
 //! Three kinds of jobs stay: those of process types that run on every host, those with data on this host, and
-//! one-off jobs, which would not be restarted.
+//! one-off jobs, which would not be restarted. With `--move-volumes`, the data moves too.
+
+mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,6 +27,9 @@ pub struct DrainArgs {
     /// Do not wait until the jobs are running on other hosts.
     #[arg(long, conflicts_with = "end")]
     no_wait: bool,
+    /// Also move volumes and single database servers, one after another. Their jobs stop briefly.
+    #[arg(long, conflicts_with_all = ["end", "no_wait"])]
+    move_volumes: bool,
 }
 
 type Type = (String, String);
@@ -62,21 +67,34 @@ pub(crate) async fn run(args: DrainArgs, hosts: &Hosts, target: &Target) -> anyh
             "run `flynn-host doctor` for the cause, and `flynn-host ps` for the remaining jobs",
         ));
     };
-    wait(&host, &parts).await
+    let mut left = wait(&host, &parts).await?;
+    // By now the controller and its workers have left the host.
+    if args.move_volumes {
+        Box::pin(volumes::move_all(&host.id, target)).await?;
+        left = wait(&host, &parts).await?;
+    }
+    stdout(&format!(
+        "host {} is drained except for its per-host jobs{}\n",
+        host.id,
+        left.stateful()
+    ));
+    if !args.move_volumes && !left.data.is_empty() {
+        stdout(&format!(
+            "to move volumes and single database servers too, run `flynn-host drain --move-volumes {}`\n",
+            host.id
+        ));
+    }
+    Ok(())
 }
 
-async fn wait(host: &Host, parts: &BTreeSet<Type>) -> anyhow::Result<()> {
+/// Waits until only jobs that stay are left.
+async fn wait(host: &Host, parts: &BTreeSet<Type>) -> anyhow::Result<RemainingJobs> {
     let mut reported = String::new();
     loop {
         let jobs = host.client.active_jobs().await?;
         let left = left(jobs.values(), parts);
         if left.moving.is_empty() && left.one_off.is_empty() {
-            stdout(&format!(
-                "host {} is drained except for its per-host jobs{}\n",
-                host.id,
-                left.stateful()
-            ));
-            return Ok(());
+            return Ok(left);
         }
         if reported.is_empty() {
             stdout(

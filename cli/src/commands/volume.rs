@@ -2,6 +2,7 @@
 
 mod change;
 mod list;
+mod moves;
 mod shared;
 
 use controller_api::{
@@ -22,6 +23,8 @@ use crate::error::{Error, Result};
     flynn volume remove [-y] (<type>:<path> | <name>)\n\
     flynn volume removed [--deleted-apps] [--json]\n\
     flynn volume restore [--from <app>] (<type>:<path> | <name>)\n\
+    flynn volume move [--to <host> | --cancel] [--no-wait] (<type>:<path> | <name> | <id>)\n\
+    flynn volume moves [--json]\n\
     flynn volume decommission <id>")]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
@@ -78,11 +81,19 @@ enum Action {
     },
     /// Restore a removed volume and its files
     Restore {
-        /// Take the volume from this deleted app. A volume's ID selects one of several
+        /// Take the volume from this deleted app. A volume's ID selects one of several, also of this app
         #[arg(long, value_name = "APP")]
         from: Option<String>,
         /// The volume as TYPE:PATH, such as web:/data, or the name of a shared volume
         volume: String,
+    },
+    /// Move a volume to another host. Its jobs stop only while the last changes are copied and verified
+    Move(moves::Args),
+    /// List the moves of volumes and their progress
+    Moves {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
     },
     /// Abandon one volume, for example on a lost host; its job gets an empty one
     Decommission {
@@ -118,6 +129,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Restore { from, volume }) => {
             change::restore(&volume, from.as_deref(), context).await
         }
+        Some(Action::Move(args)) => moves::run(&args, context).await,
+        Some(Action::Moves { json }) => moves::list(json, context).await,
         Some(Action::Decommission { id }) => change::decommission(&id, context).await,
     }
 }

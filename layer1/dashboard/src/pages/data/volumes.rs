@@ -48,6 +48,8 @@ pub(super) struct Row {
     /// Set for a shared volume: where the release mounts it, as `TYPE:PATH`.
     pub(super) mounts: Option<Vec<String>>,
     is_of_other_app: bool,
+    /// The host that it is moving to, or that a removed one was moved to.
+    move_target: Option<String>,
 }
 
 impl Row {
@@ -63,6 +65,12 @@ impl Row {
         } else {
             "No limit".to_owned()
         }
+    }
+
+    /// Such as `moving to host2`.
+    pub(super) fn move_note(&self) -> Option<String> {
+        let verb = if self.kept_until.is_some() { "moved" } else { "moving" };
+        self.move_target.as_ref().map(|host| format!("{verb} to {host}"))
     }
 
     pub(super) fn state(&self) -> Badge {
@@ -112,6 +120,9 @@ pub(super) fn rows(release: &Release, mut volumes: Vec<Volume>) -> Vec<Row> {
         let row = rows.entry((volume.kept_until.is_some(), volume.label())).or_default();
         if !volume.name.is_empty() {
             row.mounts.get_or_insert_default();
+        }
+        if let Some(host) = &volume.move_target {
+            row.move_target = Some(host.to_string());
         }
         // A resize changes the volumes, and not the release.
         (row.bytes, row.kept_until) = (volume.size, row.kept_until.max(volume.kept_until));
