@@ -10,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
+use crate::small_writes::poll_write_slices;
+
 #[derive(Debug)]
 pub(crate) struct BackendStream {
     stream: TcpStream,
@@ -96,7 +98,7 @@ impl AsyncWrite for BackendStream {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().write(cx, |stream, cx| stream.poll_write_vectored(cx, slices))
+        self.get_mut().write(cx, |stream, cx| poll_write_slices(stream, cx, slices))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, OwnedSemaphorePermit};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 
 use crate::admission::AddressPermit;
@@ -24,6 +24,8 @@ use crate::certificates::Acceptor;
 use crate::http;
 use crate::pool::Tick;
 use crate::proxy_protocol::{MAX_LINE, ProxyHeader, parse};
+use crate::signal::Signal;
+use crate::small_writes::poll_write_slices;
 use crate::streams::{ResponseProgress, Streams};
 use crate::worker::Worker;
 
@@ -108,8 +110,8 @@ pub(crate) struct ConnectionState {
     /// Since when the client has not read data that waits for it.
     blocked_since: AtomicU64,
     /// Close after the requests in flight.
-    drain: Notify,
-    abort: Notify,
+    drain: Signal,
+    abort: Signal,
 }
 
 impl ConnectionState {
@@ -122,20 +124,20 @@ impl ConnectionState {
             tunnel: AtomicBool::new(false),
             since: AtomicU64::new(now),
             blocked_since: AtomicU64::new(NOT_BLOCKED),
-            drain: Notify::new(),
-            abort: Notify::new(),
+            drain: Signal::default(),
+            abort: Signal::default(),
         }
     }
 
     /// Closes the connection after the requests in flight.
     pub(crate) fn drain(&self) {
-        self.drain.notify_one();
+        self.drain.raise();
     }
 
     /// Closes the connection if it has no request in flight, for clients that never send one.
     pub(crate) fn close_unless_busy(&self) {
         if self.in_flight.load(Ordering::Relaxed) == 0 {
-            self.abort.notify_one();
+            self.abort.raise();
         }
     }
 
@@ -158,9 +160,9 @@ impl ConnectionState {
         let age = now.saturating_sub(self.since.load(Ordering::Relaxed));
         let reading = self.reading.load(Ordering::Relaxed);
         if reading && age > max_head || age > max_idle + max_head {
-            self.abort.notify_one();
+            self.abort.raise();
         } else if !reading && age > max_idle {
-            self.drain.notify_one();
+            self.drain.raise();
         }
     }
 
@@ -168,7 +170,7 @@ impl ConnectionState {
     pub(crate) fn close_if_blocked(&self, now: Tick, max: u64) {
         let since = self.blocked_since.load(Ordering::Relaxed);
         if since != NOT_BLOCKED && now.saturating_sub(since) > max {
-            self.abort.notify_one();
+            self.abort.raise();
         }
     }
 
@@ -225,7 +227,7 @@ pub(crate) async fn serve(
 ) {
     let ended = tokio::select! {
         ended = run(&worker, &listener, &state, (stream, permit), addr) => ended,
-        () = state.abort.notified() => Ok(()),
+        () = state.abort.wait() => Ok(()),
     };
     if let Err(error) = ended {
         tracing::debug!(%addr, %error, "client connection closed early");
@@ -297,12 +299,15 @@ impl Session<'_> {
             .max_header_size(limits.head_bytes)
             .max_headers(limits.head_lines)
             .max_buf_size(limits.head_bytes)
-            .serve_connection(TokioIo::new(stream), service_fn(|request| self.answer(request)));
+            .serve_connection(
+                TokioIo::new(stream),
+                service_fn(|request| self.answer(Box::new(request))),
+            );
         let mut connection = pin!(connection.with_upgrades());
         loop {
             tokio::select! {
                 ended = connection.as_mut() => return ended.map_err(io::Error::other),
-                () = self.state.drain.notified() => connection.as_mut().graceful_shutdown(),
+                () = self.state.drain.wait() => connection.as_mut().graceful_shutdown(),
             }
         }
     }
@@ -316,7 +321,11 @@ impl Session<'_> {
         let (worker, state, peer) = (self.worker.clone(), self.state.clone(), self.peer.clone());
         let service = service_fn(move |request| {
             let (worker, state, peer) = (worker.clone(), state.clone(), peer.clone());
-            async move { Session { worker: &worker, state: &state, peer }.answer(request).await }
+            let request = Box::new(request);
+            // Boxed, because it is moved many times before its task runs.
+            Box::pin(async move {
+                Session { worker: &worker, state: &state, peer }.answer(request).await
+            })
         });
         let limits = &self.worker.shared.limits;
         let head = u32::try_from(limits.head_bytes).unwrap_or(u32::MAX);
@@ -329,14 +338,15 @@ impl Session<'_> {
         loop {
             tokio::select! {
                 ended = connection.as_mut() => return ended.map_err(io::Error::other),
-                () = self.state.drain.notified() => connection.as_mut().graceful_shutdown(),
+                () = self.state.drain.wait() => connection.as_mut().graceful_shutdown(),
             }
         }
     }
 
+    /// The request is boxed because each nested future would otherwise hold a copy of it.
     async fn answer(
         &self,
-        request: ::http::Request<Incoming>,
+        request: Box<::http::Request<Incoming>>,
     ) -> Result<::http::Response<http::ReplyBody>, Infallible> {
         let busy = BusyGuard::new(self.state, self.worker);
         let response = http::serve(self.worker, &self.peer, request).await;
@@ -418,7 +428,7 @@ impl AsyncWrite for ClientStream {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let written = Pin::new(&mut this.stream).poll_write_vectored(cx, slices);
+        let written = poll_write_slices(Pin::new(&mut this.stream), cx, slices);
         this.state.wrote(written.is_pending(), &this.worker);
         written
     }

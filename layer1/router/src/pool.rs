@@ -54,9 +54,9 @@ pub(crate) enum Sender {
 impl Sender {
     pub(crate) async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
     ) -> hyper::Result<Response<Incoming>> {
-        let request = self.prepare(request);
+        self.prepare(&mut request);
         match self {
             Self::Http1 { requests, .. } => requests.send_request(request).await,
             Self::Http2 { requests, .. } => requests.send_request(request).await,
@@ -66,12 +66,12 @@ impl Sender {
     /// The error contains the request if nothing of it was sent.
     pub(crate) async fn try_send(
         &mut self,
-        request: Request<RequestBody>,
+        mut request: Box<Request<RequestBody>>,
     ) -> Result<Response<Incoming>, TrySendError<Request<RequestBody>>> {
-        let request = self.prepare(request);
+        self.prepare(&mut request);
         match self {
-            Self::Http1 { requests, .. } => requests.try_send_request(request).await,
-            Self::Http2 { requests, .. } => requests.try_send_request(request).await,
+            Self::Http1 { requests, .. } => requests.try_send_request(*request).await,
+            Self::Http2 { requests, .. } => requests.try_send_request(*request).await,
         }
     }
 
@@ -82,12 +82,11 @@ impl Sender {
         }
     }
 
-    fn prepare(&mut self, mut request: Request<RequestBody>) -> Request<RequestBody> {
-        convert(&mut request, self.protocol());
+    fn prepare(&mut self, request: &mut Request<RequestBody>) {
+        convert(request, self.protocol());
         if let Self::Http2 { upload, .. } = self {
             *upload = request.body().upload().as_ref().map(Arc::downgrade).unwrap_or_default();
         }
-        request
     }
 
     /// Whether the last request was sent to its end, and the connection is open.

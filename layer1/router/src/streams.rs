@@ -1,8 +1,10 @@
 //! The streams of an HTTP/2 connection. Each is a task of its own. If a client does not read one of them,
 //! only that stream is ended, since others of the connection may make progress.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 
 use crate::pool::Tick;
 use crate::worker::{Worker, ticks};
@@ -32,8 +34,10 @@ where
             worker: self.worker.clone(),
             last_frame: AtomicU64::new(WAITING_FOR_BACKEND),
         });
+        let stream = Box::pin(stream);
         self.worker.tracker.spawn(PROGRESS.scope(progress.clone(), async move {
             tokio::select! {
+                biased;
                 _ = stream => {}
                 () = progress.stalled() => tracing::debug!("client stopped reading a stream"),
             }
@@ -69,7 +73,18 @@ impl ResponseProgress {
         self.last_frame.store(self.worker.now(), Ordering::Relaxed);
     }
 
+    /// Must be polled after the stream, in the same task. Most streams finish in the poll that sends their first
+    /// frame, and never need a timer.
     async fn stalled(&self) {
+        poll_fn(|_| match self.last_frame.load(Ordering::Relaxed) {
+            WAITING_FOR_BACKEND => Poll::Pending,
+            _ => Poll::Ready(()),
+        })
+        .await;
+        Box::pin(self.watch()).await;
+    }
+
+    async fn watch(&self) {
         loop {
             // The limit becomes shorter when memory is scarce.
             let limits = &self.worker.shared.limits;

@@ -145,8 +145,20 @@ pub(super) fn names(headers: &HeaderMap, token: &str) -> bool {
 /// Removes hop-by-hop headers. `Upgrade`, `Connection` and the headers that it names are kept if the
 /// connection is about to be upgraded.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, upgrade: bool) {
-    for name in [TE, TRAILERS, TRANSFER_ENCODING, KEEP_ALIVE, PROXY_CONNECTION] {
-        headers.remove(name);
+    // One pass over the names costs less than a lookup of each.
+    let (mut has_connection, mut has_others) = (false, false);
+    for name in headers.keys() {
+        match name.as_str() {
+            "connection" => has_connection = true,
+            "te" | "trailers" | "transfer-encoding" | "keep-alive" | "proxy-connection"
+            | "upgrade" => has_others = true,
+            _ => {}
+        }
+    }
+    if has_others {
+        for name in [TE, TRAILERS, TRANSFER_ENCODING, KEEP_ALIVE, PROXY_CONNECTION] {
+            headers.remove(name);
+        }
     }
     if upgrade {
         // A proxy of the app would remove the headers that are named here.
@@ -155,13 +167,16 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, upgrade: bool) {
         }
         return;
     }
-    headers.remove(UPGRADE);
-    if !headers.contains_key(CONNECTION) {
+    if has_others {
+        headers.remove(UPGRADE);
+    }
+    if !has_connection {
         return;
     }
     let named: Vec<HeaderName> = headers
         .get_all(CONNECTION)
         .iter()
+        .filter(|value| *value != "keep-alive")
         .filter_map(|value| value.to_str().ok())
         .flat_map(|value| value.split(','))
         .filter_map(|token| token.trim().parse().ok())
@@ -190,8 +205,9 @@ pub(super) fn identify(headers: &mut HeaderMap) -> HeaderValue {
 /// operator trusts their address.
 pub(super) fn set_forwarded(headers: &mut HeaderMap, worker: &Worker, peer: &Peer) {
     remove_proxy_headers(headers, peer.is_trusted());
-    let forwarded_proto = forwarded_proto(headers);
-    let port = headers.get(X_FORWARDED_PORT).and_then(first_of_list);
+    let trusted = peer.is_trusted().then_some(&*headers);
+    let forwarded_proto = trusted.and_then(forwarded_proto);
+    let port = trusted.and_then(|headers| headers.get(X_FORWARDED_PORT)).and_then(first_of_list);
     let port = port.filter(|port| port.as_bytes().iter().all(u8::is_ascii_digit));
     let (proto, port) = match (forwarded_proto, port) {
         (Some(proto), Some(port)) => (proto, port),
@@ -207,7 +223,11 @@ pub(super) fn set_forwarded(headers: &mut HeaderMap, worker: &Worker, peer: &Pee
     };
     headers.insert(X_FORWARDED_PROTO, proto);
     headers.insert(X_FORWARDED_PORT, port);
-    append(headers, X_FORWARDED_FOR, &peer.ip);
+    if peer.is_trusted() {
+        append(headers, X_FORWARDED_FOR, &peer.ip);
+    } else {
+        headers.insert(X_FORWARDED_FOR, peer.ip.clone());
+    }
     headers.insert(X_REQUEST_START, now(worker));
 }
 
@@ -311,7 +331,7 @@ fn append(headers: &mut HeaderMap, name: HeaderName, ours: &HeaderValue) {
 }
 
 /// Joins all lines of a header.
-fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) {
+pub(super) fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) {
     let values: Vec<&[u8]> = headers.get_all(name).iter().map(HeaderValue::as_bytes).collect();
     if values.len() > 1
         && let Ok(joined) = HeaderValue::from_bytes(&values.join(separator))
@@ -323,8 +343,12 @@ fn join(headers: &mut HeaderMap, name: &HeaderName, separator: &[u8]) {
 /// Milliseconds since the epoch, 13 digits.
 fn now(worker: &Worker) -> HeaderValue {
     let millis = worker.shared.clock.wall().since_epoch().as_millis();
-    HeaderValue::from_str(&format!("{millis:013}"))
-        .unwrap_or_else(|_| HeaderValue::from_static("0000000000000"))
+    let (mut rest, mut digits) = (u64::try_from(millis).unwrap_or_default(), [b'0'; 13]);
+    for digit in digits.iter_mut().rev() {
+        *digit += (rest % 10) as u8;
+        rest /= 10;
+    }
+    HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static("0000000000000"))
 }
 
 /// 20 to 200 characters of base64 and dashes.

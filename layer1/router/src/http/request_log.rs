@@ -64,13 +64,15 @@ impl AccessLogEntry {
         worker: &Arc<Worker>,
         target: &Arc<Target>,
         (info, status, begun): (&RequestInfo, StatusCode, Mono),
-    ) -> Option<Self> {
-        target.log_requests.then(|| Self {
-            worker: worker.clone(),
-            target: target.clone(),
-            info: info.clone(),
-            status,
-            begun,
+    ) -> Option<Box<Self>> {
+        target.log_requests.then(|| {
+            Box::new(Self {
+                worker: worker.clone(),
+                target: target.clone(),
+                info: info.clone(),
+                status,
+                begun,
+            })
         })
     }
 }
