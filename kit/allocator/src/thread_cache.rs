@@ -53,7 +53,6 @@ impl Bin {
         Self { layout: Cell::new(Layout::new::<()>()), first: Cell::new(ptr::null_mut()) }
     }
 
-    #[inline]
     fn pop(&self) -> Option<*mut u8> {
         let block = self.first.get();
         if block.is_null() {
@@ -66,12 +65,10 @@ impl Bin {
 }
 
 impl Cache {
-    #[inline]
     fn bin(&self, layout: Layout) -> &Bin {
         &self.bins[(layout.size() + layout.align()) % BINS]
     }
 
-    #[inline]
     fn take(&self, layout: Layout) -> Option<*mut u8> {
         let bin = self.bin(layout);
         if bin.layout.get() != layout {
@@ -87,7 +84,6 @@ impl Cache {
     /// # Safety
     ///
     /// The block was allocated by [`System`] with this layout and is no longer used.
-    #[inline]
     unsafe fn put(&self, block: *mut u8, layout: Layout) -> bool {
         if !(size_of::<*mut u8>()..=MAX_BLOCK.min(self.free.get())).contains(&layout.size()) {
             return false;
@@ -117,13 +113,11 @@ impl Cache {
 
 // SAFETY: every block comes from `System` with the requested layout, and a cached block is handed out once.
 unsafe impl GlobalAlloc for CachingAllocator {
-    #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller's guarantees are those that `System` needs.
         CACHE.with(|cache| cache.take(layout)).unwrap_or_else(|| unsafe { System.alloc(layout) })
     }
 
-    #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: the caller gives up a block of this allocator, and thus of `System`, with its layout.
         unsafe {
