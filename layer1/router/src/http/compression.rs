@@ -79,7 +79,10 @@ impl Negotiation {
         if treatment == Treatment::Unchanged {
             return;
         }
-        add_vary(headers);
+        // Caches replace their `Vary` with a 304's. If the app has omitted it, ours alone would erase the app's fields.
+        if status != StatusCode::NOT_MODIFIED || headers.contains_key(VARY) {
+            add_vary(headers);
+        }
         let Some(coding) = self.coding else { return };
         if treatment != Treatment::Compress || self.is_head || headers.contains_key(CONTENT_RANGE) {
             return;

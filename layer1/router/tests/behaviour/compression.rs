@@ -143,6 +143,9 @@ async fn conditional_requests_work_with_the_compressed_etag() {
         let headers = "Content-Type: text/html\r\nETag: \"a\"";
         match (is_current("if-match"), is_current("if-none-match"), is_current("if-range")) {
             (Some(false), _, _) => response(412, "Server: app", ""),
+            (_, Some(true), _) if head.header("cookie").is_some() => {
+                "HTTP/1.1 304 X\r\nETag: \"a\"\r\nVary: Cookie\r\n\r\n".to_owned()
+            }
             (_, Some(true), _) => "HTTP/1.1 304 X\r\nETag: \"a\"\r\n\r\n".to_owned(),
             (_, _, Some(true)) => response(206, headers, "part"),
             _ => response(200, headers, &text(100)),
@@ -169,8 +172,12 @@ async fn conditional_requests_work_with_the_compressed_etag() {
             (status, etag),
             "{condition}"
         );
-        assert_eq!(answer.header("vary").as_deref(), etag.and(Some("Accept-Encoding")));
+        let vary = matches!(status, 200 | 206).then_some("Accept-Encoding");
+        assert_eq!(answer.header("vary").as_deref(), vary, "{condition}");
     }
+    let answer = get(&router, "/", "If-None-Match: \"a\"\r\nCookie: a=1").await;
+    assert_eq!(answer.status, 304);
+    assert_eq!(answer.header("vary").as_deref(), Some("Cookie, Accept-Encoding"));
 }
 
 #[tokio::test]
