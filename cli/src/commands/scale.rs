@@ -22,7 +22,7 @@ use crate::error::{Error, Result};
 #[command(override_usage = "flynn scale [-n] [-r <release>] [-a] [--json] [<type>=<spec>...]\n\
     flynn scale <type> --sleep-after (<duration> | off)\n\
     flynn scale <type> [--min <count>] [--max <count>] [--target-requests <count>] [--target-cpu <percent>]\n\
-    flynn scale <type> --no-autoscale\n\
+    flynn scale <type> --disable-autoscale\n\
     flynn scale --status [--json]")]
 pub(crate) struct Args {
     /// Do not wait for scaling to complete

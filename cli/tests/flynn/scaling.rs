@@ -1,5 +1,7 @@
 //! Sleeping and autoscaling with `flynn scale`, against the real controller.
 
+use controller_api::JobState;
+use fixture::eventually;
 use serde_json::{Value, json};
 
 use crate::demo::Demo;
@@ -31,7 +33,7 @@ async fn scaling_options_change_only_what_they_name() {
     assert_eq!(policy(&demo, "demo").await, expected);
 
     for (words, error) in [
-        ("web --target-cpu off", "flynn scale web --no-autoscale"),
+        ("web --target-cpu off", "flynn scale web --disable-autoscale"),
         ("worker --max 3", "--target-requests or --target-cpu"),
         ("worker --target-cpu 50", "needs --max"),
         ("web=2 --sleep-after 15m", "one process type, without a count"),
@@ -42,14 +44,16 @@ async fn scaling_options_change_only_what_they_name() {
     ] {
         demo.fails(&format!("-a demo scale {words}"), error).await;
     }
-    for words in ["web --sleep-after soon", "web --max 2 --no-autoscale", "web --max 2 --all"] {
+    for words in ["web --sleep-after soon", "web --max 2 --disable-autoscale", "web --max 2 --all"]
+    {
         assert_ne!(demo.flynn(&format!("-a demo scale {words}")).await.status, 0, "{words}");
     }
     assert_eq!(policy(&demo, "demo").await, expected);
 
-    let output = demo.succeeds("-a demo scale -n web=2").await;
+    // `--no` must remain an abbreviation of `--no-wait`.
+    let output = demo.succeeds("-a demo scale --no web=2").await;
     assert!(output.err.contains("autoscaling will change this count"), "{output:?}");
-    demo.succeeds("-a demo scale web --sleep-after off --no-autoscale").await;
+    demo.succeeds("-a demo scale web --sleep-after off --disable-autoscale").await;
     assert_eq!(demo.json("-a demo scale --status --json").await["processes"], json!([]));
 }
 
@@ -88,4 +92,21 @@ async fn scaling_status_shows_sleep_and_stdout_keeps_its_form() {
     let rows = demo.succeeds("-a demo scale --status").await.rows();
     assert_eq!(rows[..2], ["TYPE STATE COUNT SLEEP AFTER AUTOSCALING", "web sleeping 1 15m off"]);
     assert!(rows[4].ends_with("web is going to sleep: no requests for 15m"), "{rows:?}");
+}
+
+#[tokio::test]
+async fn restart_wakes_a_sleeping_app() {
+    let demo = start().await;
+    let is_up = async || {
+        let jobs = demo.api().jobs("demo").await.unwrap();
+        jobs.iter().any(|job| job.state == Some(JobState::Up))
+    };
+    demo.succeeds("-a demo scale web --sleep-after 15m").await;
+    demo.sql("UPDATE scaling_policies SET sleeping = true").await;
+    eventually("the job has stopped", async || !is_up().await).await;
+
+    demo.fails("-a demo restart worker", "it has no running job").await;
+    assert_eq!(demo.json("-a demo scale --status --json").await["processes"][0]["sleeping"], true);
+    demo.check("-a demo restart", 0, &["2| warning: web was sleeping, and is waking up"]).await;
+    eventually("a new job is up", async || is_up().await).await;
 }

@@ -37,7 +37,7 @@ pub(super) struct Options {
     target_cpu: Option<Setting>,
     /// Turn autoscaling off, and keep the current number of jobs
     #[arg(long, conflicts_with_all = ["min", "max", "target_requests", "target_cpu"])]
-    no_autoscale: bool,
+    disable_autoscale: bool,
 }
 
 /// An option's value; `None` for `off`.
@@ -73,7 +73,7 @@ impl Options {
         if let Some(Setting(seconds)) = self.sleep_after {
             policy.sleep_after = seconds.map(|seconds| Duration::from_secs(seconds.into()).into());
         }
-        if self.no_autoscale {
+        if self.disable_autoscale {
             policy.autoscale = None;
         } else if self.min.or(self.max).is_some()
             || self.target_requests.or(self.target_cpu).is_some()
@@ -89,7 +89,7 @@ impl Options {
         let max = self.max.or(old.map(|old| old.max)).filter(|_| requests.or(cpu).is_some());
         let Some(max) = max else {
             let hint = match old {
-                Some(_) => format!("to turn it off, run `flynn scale {name} --no-autoscale`"),
+                Some(_) => format!("to turn it off, run `flynn scale {name} --disable-autoscale`"),
                 None => format!("for example `flynn scale {name} --max 5 --target-requests 50`"),
             };
             let message = "autoscaling needs --max, and --target-requests or --target-cpu";
@@ -197,7 +197,7 @@ pub(super) async fn warn_if_autoscaled(
         if let Some(autoscale) = policy.autoscale.filter(|_| is_scaled) {
             context.stderr(format!(
                 "warning: autoscaling will change this count ({name}: {autoscale})\n\
-                 hint: to keep a count, run `flynn scale {name} --no-autoscale`"
+                 hint: to keep a count, run `flynn scale {name} --disable-autoscale`"
             ))?;
         }
     }

@@ -1,6 +1,7 @@
 //! The forms of sleeping and autoscaling, and how a sleeping app is shown.
 
-use fixture::On;
+use controller_api::JobState;
+use fixture::{On, eventually};
 use serde_json::json;
 
 use crate::browser::Site;
@@ -79,4 +80,27 @@ async fn a_sleeping_app_is_not_shown_as_down() {
     }
     let page = browser.get(PAGE).await.body;
     assert!(page.contains("web is going to sleep: no &#60;b&#62;requests"), "{page}");
+}
+
+#[tokio::test]
+async fn restart_wakes_a_sleeping_app() {
+    let site = start().await;
+    let cluster = &site.cluster;
+    let is_up = async || {
+        let jobs = cluster.api().jobs("shop").await.unwrap();
+        jobs.iter().any(|job| job.state == Some(JobState::Up))
+    };
+    cluster.put(&format!("{PAGE}/web"), r#"{"sleep_after": 900000000000}"#).await.ok();
+    cluster.sql("UPDATE scaling_policies SET sleeping = true").await;
+    eventually("the job has stopped", async || !is_up().await).await;
+
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    let action = "/apps/shop/processes/web/restart";
+    assert!(browser.get("/apps/shop").await.body.contains(action));
+    let done = browser.post(action, &[]).await;
+    assert!(done.notice.contains("web was sleeping, and is waking up"), "{done:?}");
+    cluster.settle("shop").await;
+    eventually("a new job is up", async || is_up().await).await;
+    let page = browser.get("/apps/shop").await.body;
+    assert!(page.contains("web is waking up: the app is being restarted"), "{page}");
 }

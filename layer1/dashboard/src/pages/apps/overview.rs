@@ -158,7 +158,9 @@ fn activities(history: &History, events: &[Event]) -> Vec<Activity> {
 
 fn of_event(history: &History, event: &Event) -> Option<Activity> {
     let (kind, at) = (event.object_type?, event.created_at?.0);
-    let (icon, path, text) = if kind == EventType::Scale {
+    let (icon, path, text) = if let Some(decision) = event.data["decision"].as_str() {
+        ("chart", "/scaling", decision.to_owned())
+    } else if kind == EventType::Scale {
         let mut deployments = history.entries.iter().filter_map(|entry| entry.deployment.as_ref());
         let is_step = deployments.any(|it| {
             it.created_at.is_some_and(|start| start.0 <= at)
