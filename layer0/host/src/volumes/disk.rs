@@ -129,8 +129,9 @@ impl Disk {
 
     /// Unmounts it; a job that still ends keeps its own mount until then.
     pub(super) fn unmount(&self) {
-        // It is no error if it is not mounted.
-        let _ = rustix::mount::unmount(&self.mount_point, UnmountFlags::DETACH);
+        // It is no error if it is not mounted. In a volume without a size, a job can create a link with this name.
+        let flags = UnmountFlags::DETACH | UnmountFlags::NOFOLLOW;
+        let _ = rustix::mount::unmount(&self.mount_point, flags);
     }
 
     /// Grows the mounted file system. Every step can be repeated.

@@ -47,7 +47,8 @@ impl Volumes {
         is_in_use: impl Future<Output = bool>,
     ) -> Result<(), VolumeError> {
         let (path, disk) = (self.dir.join(id), Disk::of(&self.dir.join(id)));
-        if self.get(id).await.is_none() || !disk.has_copy() {
+        // The directory of a volume without a size holds its jobs' files, whatever their names are.
+        if self.get(id).await.is_none_or(|info| info.size == 0) || !disk.has_copy() {
             return Ok(());
         }
         let _resizing = self.resizing.lock().await;
@@ -101,6 +102,25 @@ mod tests {
             entries.map(|entry| (entry.file_name().into_string().unwrap(), size(&entry))).collect();
         files.sort();
         files
+    }
+
+    #[tokio::test]
+    async fn files_of_jobs_are_not_taken_for_a_disk() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = create(dir.path(), &Store::open(dir.path()).unwrap(), 16 * MB).await;
+        let mounted = volumes.path_for("v", (0, 0)).await.unwrap().unwrap();
+        let info = VolumeInfo { id: "plain".to_owned(), ..VolumeInfo::default() };
+        volumes.create(info, Timestamp::default()).await.unwrap();
+        let plain = volumes.dir.join("plain");
+        std::os::unix::fs::symlink(&mounted, plain.join("files")).unwrap();
+        for name in ["disk.img", "disk.next"] {
+            fs::write(plain.join(name), "kept").unwrap();
+        }
+        volumes.finish_resize("plain", async { false }).await.unwrap();
+        assert!(plain.join("disk.next").exists());
+        volumes.destroy("plain").await.unwrap();
+        assert!(mounted.join("kept").exists(), "the link's target was unmounted");
+        volumes.destroy("v").await.unwrap();
     }
 
     /// Grows online on machines that allow it.

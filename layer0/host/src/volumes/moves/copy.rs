@@ -6,6 +6,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -58,6 +59,7 @@ pub(crate) async fn copy(
 ) -> Result<VolumeCopyProgress, VolumeError> {
     let volumes = &host.volumes;
     check_id(id).and(check_id(&request.volume))?;
+    check_source(host, &request.source)?;
     let known = volumes.known.lock().await;
     if volumes.moves.record(id).is_none() {
         if known.contains_key(&request.volume) {
@@ -77,6 +79,18 @@ pub(crate) async fn copy(
     drop(known);
     let _ = tokio::time::timeout(POLL, attempt.finished.cancelled()).await;
     volumes.progress(id, request)
+}
+
+/// The source receives the host credential, so it must be a host of the cluster.
+fn check_source(host: &Host, url: &str) -> Result<(), VolumeError> {
+    let address = url.strip_prefix("http://").and_then(|rest| rest.parse::<SocketAddr>().ok());
+    let is_known = address.map(|address| address.ip()).is_some_and(|ip| {
+        ip.is_loopback() || ip == host.config.external_ip || crate::members::is_member(host, ip)
+    });
+    if is_known {
+        return Ok(());
+    }
+    Err(VolumeError::Copy(io::Error::other(format!("{url:?} is not a host of this cluster"))))
 }
 
 impl Volumes {

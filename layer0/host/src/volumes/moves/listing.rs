@@ -191,6 +191,8 @@ impl Walk<'_> {
                 children.push(child);
             }
             children.sort_unstable_by(|a, b| b.as_os_str().cmp(a.as_os_str()));
+            // A name that is removed and created again meanwhile may be read twice.
+            children.dedup();
             self.pending.append(&mut children);
             Kind::Directory
         } else if let Some(first) = self.links.get(&inode) {

@@ -225,6 +225,8 @@ async fn a_copy_continues_when_its_source_is_back() {
     // A server that closes every connection, like a daemon that is killed.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
+    let by_name = url.replace("127.0.0.1", "localhost");
+    assert_refused(copy(&by_name, &target, false).await, ErrorCode::Conflict, "not a host of");
     let close = async { while listener.accept().await.is_ok() {} };
     tokio::select! {
         failed = copy(&url, &target, false) => {
