@@ -42,6 +42,12 @@ fn requests_succeed_while_an_app_sleeps_and_scales() {
             let moment = app.wait_for_moment(round, count).await?;
             let waited = burst(&app.host, BURST).with_context(|| moment.clone())?;
             println!("requests {moment}: the first response took {waited:.0?}");
+            // The stopping job may have served all of them. Further bursts cover the rest of its shutdown.
+            let started = Instant::now();
+            while app.web().await?.sleeping {
+                ensure!(started.elapsed() < TIMEOUT, "the app serves requests while it sleeps");
+                burst(&app.host, BURST).with_context(|| moment.clone())?;
+            }
         }
         if rounds.is_some() {
             let served = app.autoscale_under_load().await?;
