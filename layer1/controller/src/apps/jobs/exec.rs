@@ -282,7 +282,12 @@ async fn not_running(
         }
         None => Default::default(),
     };
-    Ok(Error::invalid(if types.contains_key(reference) {
+    let id = store::apps::id(app)?;
+    let policies = store::scaling::processes(&controller.client().await?, Some(&id)).await?;
+    let is_asleep = policies.iter().any(|it| it.name == reference && it.is_asleep());
+    Ok(Error::invalid(if is_asleep {
+        format!("{reference} is sleeping: wake it with a request to the app, {alternative}")
+    } else if types.contains_key(reference) {
         format!(
             "no {reference} job is running: start one with `flynn scale {reference}=1`, {alternative}"
         )
