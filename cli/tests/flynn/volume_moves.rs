@@ -156,7 +156,7 @@ async fn a_move_survives_its_worker_and_keeps_the_source() {
     world.set(|hosts| hosts.stalled = "final");
     world.move_with_job().await;
     let copy = world.until(MoveStep::Sync).await.volumes.remove(0).copy.to_string();
-    demo.fails("-a demo volume move web:/data", "is already moving to host1").await;
+    demo.fails("-a demo volume move web:/data/", "is already moving to host1").await;
     demo.kill_worker().await;
     world.set(|hosts| hosts.stalled = "");
     demo.start_worker().await;
@@ -166,6 +166,9 @@ async fn a_move_survives_its_worker_and_keeps_the_source() {
     world.record_job(10, "host1", &copy, "up").await;
     assert_eq!(world.until(MoveStep::Done).await.note, None);
     assert_eq!(world.live().await, ["web:/data host1"]);
+    let events = demo.api().events(&controller_api::EventFilter::of_app("demo"), None).await;
+    let events = serde_json::to_string(&events.unwrap()).unwrap();
+    assert!(events.contains("Moved web:/data from host0 to host1"), "{events}");
 
     // A backup that listed the source before the switch gets the files of the copy.
     assert_eq!(demo.get(&format!("/apps/demo/volumes/{source}/files")).await.body, "host1");

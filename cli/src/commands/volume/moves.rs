@@ -77,6 +77,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn choose(volumes: &[Volume], app: &str, name: &str) -> Result<kit_ids::VolumeId> {
+    let name = name.strip_suffix('/').unwrap_or(name);
     let live = volumes.iter().filter(|it| it.decommissioned_at.is_none());
     let mut found = live.filter_map(|it| {
         let at = format!("{}:{}", it.job_type, it.path);

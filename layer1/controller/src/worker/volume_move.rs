@@ -115,8 +115,10 @@ async fn conclude(
         MoveDecision::Begin(next) => {
             if next == Step::Stop {
                 volume_moves::seal(&change, report).await?;
+                log(&mut change, &stored, "Stopping the jobs to move").await?;
             } else if next == Step::Start {
                 volume_moves::switch(&change, report).await?;
+                log(&mut change, &stored, "Moved").await?;
             }
             (STEPS.iter().find(|it| it.1 == next).map_or(report.step, |it| it.0), None)
         }
@@ -134,6 +136,16 @@ async fn conclude(
     change.commit().await?;
     tracing::info!(%id, app = %report.app, step = %next, error, "volume move continues");
     Ok(decision)
+}
+
+/// Tells the apps why their jobs stop and start. The caller has locked them.
+async fn log(change: &mut Change<'_>, stored: &Stored, action: &str) -> Result<()> {
+    let report = &stored.report;
+    let text = format!("{action} {} from {} to {}", report.labels(), report.from, report.to);
+    for app in &stored.apps {
+        optional(store::activity::notice(change, app, &text).await)?;
+    }
+    Ok(())
 }
 
 /// Whether the volumes that have to move together are no longer those of the move, or no longer sealed.

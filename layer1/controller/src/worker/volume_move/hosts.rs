@@ -59,7 +59,7 @@ pub(super) async fn attempt(
             if !stored.has_stopped_jobs || volume_moves::has_started(&client, report).await? {
                 Ok(Attempt::Done(None))
             } else {
-                Ok(Attempt::InProgress(Some("no job is up yet: see `flynn ps`".to_owned())))
+                Ok(Attempt::InProgress(Some("waiting until one is up".to_owned())))
             }
         }
         Step::Undo => {
