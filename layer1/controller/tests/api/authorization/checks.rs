@@ -135,6 +135,7 @@ impl<'a> Checks<'a> {
                 ("artifact" | "artifacts", _) => "$artifact",
                 ("resource" | "replace", "OperationRequest") => "$resource",
                 ("id", "Route") => "$route",
+                ("sealed_for", "Volume") => "$volume",
                 (_, name) => panic!("the ID in {name}.{field} has no placeholder"),
             };
             let mut body = body.clone();

@@ -91,6 +91,12 @@ async fn drain(cluster: &Cluster, ledger: &Ledger) -> anyhow::Result<()> {
         let job = status["servers"][0]["job"].as_str().context("no server")?;
         find_host(cluster, |node| Ok(jobs_on(node)?.iter().any(|it| it.job.id.as_str() == job)))
     };
+    // A host that has just booted runs jobs before its discoverd serves DNS.
+    let serves_dns = |node: &Node| {
+        let sockets = node.host.command("ss").args(["-Hlun", "sport = :53"]).output();
+        sockets.is_ok_and(|sockets| !sockets.stdout.is_empty())
+    };
+    until("all hosts serve DNS", async || cluster.nodes().all(serves_dns)).await?;
     flynn("resource add redis")?;
     flynn("redis redis-cli -- SET k 4711")?;
     let index = server()?;
