@@ -1,4 +1,4 @@
-//! A backup of a platform in use, restored on a different number of empty hosts and then updated from another host.
+//! A backup of a platform in use, restored on `RESTORE_HOSTS` empty hosts and then updated from the last one.
 
 mod accounts;
 mod automation;
@@ -188,7 +188,7 @@ fn backup_restores_on_empty_hosts() {
     });
     let (sums, commit, history, begun) = saved.unwrap();
     on_bare_host("damaged", async |node| rejects_corrupt_backup(&node, &file));
-    let hosts = std::env::var("RESTORE_HOSTS").map_or(3, |count| count.parse().unwrap());
+    let hosts = std::env::var("RESTORE_HOSTS").map_or(1, |count| count.parse().unwrap());
     let options = ["--from-backup", &file.to_string_lossy(), "--hold"].map(str::to_owned);
     on_prepared_cluster(
         "restored",

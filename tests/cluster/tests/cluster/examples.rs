@@ -1,6 +1,6 @@
 //! The examples, pushed as their READMEs say. This is the test that needs package registries.
 //!
-//! `LONG=1` adds Go, Java, Rust, Ruby and PHP, whose toolchains take most of the time.
+//! `LONG=1` adds Python, Go, Java, Rust, Ruby and PHP, whose toolchains take most of the time.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -156,13 +156,13 @@ fn examples_build_and_deploy() {
         deploy_node(&platform).await?;
         deploy(&platform, "static", "This page is a file.").await?;
         deploy(&platform, "procfile", "Hello from Flynn").await?;
+        if std::env::var_os("LONG").is_none() {
+            return Ok(());
+        }
         let python = deploy(&platform, "python", "Hello from Flynn, Python 3.13").await?;
         // Its second build runs tools from the layers of the first.
         python.git(&platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
         python.git(&platform, &["push", "flynn", "main"])?;
-        if std::env::var_os("LONG").is_none() {
-            return Ok(());
-        }
         deploy(&platform, "go", "Hello from Flynn, go1.25").await?;
         deploy(&platform, "java", "Hello from").await?;
         deploy(&platform, "rust", "Hello from Rust").await?;

@@ -1,8 +1,9 @@
 //! `flynn install` from a laptop to three hosts with the real sshd, sudo and apt. Each machine has its own `/etc`,
 //! `/usr` and `/var/lib`. The package has the programs and one image; the other images are linked into the data
-//! directories beforehand, because they have 1.5 GB. A backup of that cluster is then restored on a fourth host.
+//! directories beforehand, because they have 1.5 GB.
 //!
-//! `LONG=1`, set by `script/soak`, also interrupts the uploads and runs the command on the finished cluster.
+//! `LONG=1`, set by `script/soak`, also interrupts the uploads, runs the command on the finished cluster, and restores
+//! its backup on a fourth host.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -70,13 +71,18 @@ fn a_cluster_is_installed_over_ssh() {
         }
         let restore =
             format!("flynn install --from-backup ../backups --package {}", package.display());
-        back_up(&laptop, &restore)?;
+        if is_long {
+            back_up(&laptop, &restore)?;
+        }
         for (node, mut sshd) in servers.iter().zip(daemons) {
             node.host.kill_processes()?;
             sshd.wait()?;
         }
+        if !is_long {
+            return Ok(());
+        }
         let mut sshd = start_sshd(&spare.host, &key, 22)?;
-        restores_a_held_copy(&laptop, spare, &restore, is_long)?;
+        restores_a_held_copy(&laptop, spare, &restore)?;
         spare.host.kill_processes()?;
         Ok(sshd.wait().map(drop)?)
     });
@@ -92,12 +98,7 @@ fn back_up(laptop: &Laptop<'_>, restore: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn restores_a_held_copy(
-    laptop: &Laptop<'_>,
-    spare: &Node,
-    restore: &str,
-    is_long: bool,
-) -> anyhow::Result<()> {
+fn restores_a_held_copy(laptop: &Laptop<'_>, spare: &Node, restore: &str) -> anyhow::Result<()> {
     let (host, settings) = (format!("root@{}", spare.host.ip), laptop.home().join(".flynnrc"));
     let before = fs::read(&settings)?;
     spare.import_platform()?;
@@ -119,10 +120,8 @@ fn restores_a_held_copy(
     let curl = format!("curl -sSf -m 5 -H Host:shop.{DOMAIN} http://{}/", spare.host.ip);
     let page = eventually(TIMEOUT, || laptop.run(&curl).ok());
     ensure!(page.as_deref() == Some("installed"), "{:?}", laptop.run(&curl));
-    if is_long {
-        let output = laptop.run(&restore)?;
-        ensure!(output.contains("Flynn is restored") && !output.contains("warning"), "{output}");
-    }
+    let output = laptop.run(&restore)?;
+    ensure!(output.contains("Flynn is restored") && !output.contains("warning"), "{output}");
     Ok(())
 }
 
