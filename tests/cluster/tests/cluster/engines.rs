@@ -95,6 +95,9 @@ fn database_engines_keep_their_data() {
         };
         check(&platform, 2).context("after a power cut")?;
         note("the data survived a power cut");
+        if std::env::var_os("LONG").is_none() {
+            return Ok(());
+        }
 
         replace_servers(&platform, engines).await?;
         check(&platform, 3).context("after an update")?;

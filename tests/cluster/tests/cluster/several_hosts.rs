@@ -99,8 +99,12 @@ fn the_cluster_survives_host_failures() {
             return floating_ip::fails_over(cluster).await;
         }
         faults::processes_are_frozen(cluster, times).await.context("frozen processes")?;
-        faults::control_plane_is_frozen(cluster, times).await.context("frozen control plane")?;
-        faults::clocks_are_skewed(cluster, times).await.context("clock skew")?;
+        if times.long {
+            faults::control_plane_is_frozen(cluster, times)
+                .await
+                .context("frozen control plane")?;
+            faults::clocks_are_skewed(cluster, times).await.context("clock skew")?;
+        }
         let minutely = schedules::Minutely::start(cluster, 2).await?;
         faults::leaders_host_is_partitioned(cluster, times).await.context("partition")?;
         faults::databases_host_is_lost(cluster, times).await.context("lost host")?;
@@ -128,6 +132,9 @@ fn the_cluster_grows_shrinks_and_survives_a_power_cut() {
         members::replace_one_and_remove_two(cluster).await.context("leaving hosts")?;
         encryption::switch_on(cluster).context("switch to WireGuard")?;
         faults::power_fails(cluster, times).await.context("power cut")?;
+        if !times.long {
+            return Ok(());
+        }
         encryption::join_and_forget(cluster).await.context("join with WireGuard")?;
         encryption::switch_off(cluster).context("switch back")
     });
