@@ -294,7 +294,8 @@ async fn other_names_are_forwarded_to_each_recursor_in_turn() {
     let tasks = kit_tasks::Tasks::root("recursors");
     let alive = recursor(&tasks, 7).await;
     let dead = {
-        let listener = TcpListener::bind(SocketAddr::from(LOOPBACK)).await.unwrap();
+        // On the usual address, a concurrent test's server could get the port once it is free.
+        let listener = TcpListener::bind("127.0.0.213:0").await.unwrap();
         listener.local_addr().unwrap()
     };
     let (server, dns) = with_service(with_dns(&dir, vec![dead, alive])).await;
