@@ -98,13 +98,6 @@ fn the_cluster_survives_host_failures() {
         if std::env::var_os("FLOATING_IP").is_some() {
             return floating_ip::fails_over(cluster).await;
         }
-        faults::processes_are_frozen(cluster, times).await.context("frozen processes")?;
-        if times.long {
-            faults::control_plane_is_frozen(cluster, times)
-                .await
-                .context("frozen control plane")?;
-            faults::clocks_are_skewed(cluster, times).await.context("clock skew")?;
-        }
         let minutely = schedules::Minutely::start(cluster, 2).await?;
         faults::leaders_host_is_partitioned(cluster, times).await.context("partition")?;
         faults::databases_host_is_lost(cluster, times).await.context("lost host")?;
@@ -113,6 +106,15 @@ fn the_cluster_survives_host_failures() {
         faults::disk_is_full(cluster).await.context("full disk")?;
         volume_move::survives_a_power_cut(cluster).await.context("volume move")
     });
+    if Parameters::from_env().long && std::env::var_os("FLOATING_IP").is_none() {
+        on_three_hosts("frozen", async |cluster, times| {
+            faults::processes_are_frozen(cluster, times).await.context("frozen processes")?;
+            faults::control_plane_is_frozen(cluster, times)
+                .await
+                .context("frozen control plane")?;
+            faults::clocks_are_skewed(cluster, times).await.context("clock skew")
+        });
+    }
 }
 
 #[test]
