@@ -73,7 +73,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
     }
     context.stdout(format!("{}.", result.describe()))?;
     let from = &result.from;
-    context.stderr(format!("The old files stay on {from} for now: flynn -a {app} volume removed"))
+    context.stderr(format!("The source is retained on {from}: flynn -a {app} volume removed"))
 }
 
 fn choose(volumes: &[Volume], app: &str, name: &str) -> Result<kit_ids::VolumeId> {
