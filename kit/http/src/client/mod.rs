@@ -46,6 +46,8 @@ const MAX_REDIRECTS: usize = 10;
 /// The shortest and the longest delay between two attempts of a call.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
+/// Limits the repetitions after lost connections, because the request itself may be their cause.
+const MAX_RESENDS: u32 = 3;
 
 /// A client of a service. Clones share their connections.
 ///
@@ -147,16 +149,22 @@ impl Client {
     }
 
     /// Sends a request and decodes the JSON response. With [`ClientBuilder::retry_for`] it is
-    /// repeated after errors that may pass.
+    /// repeated after errors that may pass. A GET request is also repeated after a lost connection,
+    /// because a server that stops closes its idle connections while a request may be on its way.
     pub async fn call<T: DeserializeOwned>(&self, request: Request) -> Result<T, ClientError> {
         if !request.is_repeatable() {
             return self.call_once(request).await;
         }
         let give_up = Instant::now() + self.inner.retry_for;
         let mut pause = kit_backoff::Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX, rand::random());
+        let mut resends = if request.method == Method::GET { MAX_RESENDS } else { 0 };
         loop {
             let result = self.call_once(request.again()).await;
             let pause = match &result {
+                Err(ClientError::Transport { .. }) if resends > 0 => {
+                    resends -= 1;
+                    pause.next_delay()
+                }
                 Err(error) if error.is_retryable() => pause.next_delay(),
                 Ok(_) | Err(_) => return result,
             };

@@ -224,6 +224,34 @@ async fn a_call_is_repeated_while_the_server_asks_for_it() {
 }
 
 #[tokio::test]
+async fn only_a_get_request_is_repeated_after_a_lost_connection() {
+    // The server closes this many connections without a response.
+    for (method, lost, want) in
+        [(Method::GET, 3, Some(7)), (Method::GET, 4, None), (Method::POST, 1, None)]
+    {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = builder_of(listener.local_addr().unwrap()).retry_for(TIMEOUT).build().unwrap();
+        let server = async {
+            for connection in 0.. {
+                let (mut stream, _) = listener.accept().await.unwrap();
+                let mut head = [0; 1024];
+                let _ = stream.read(&mut head).await.unwrap();
+                if connection >= lost {
+                    let response = b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\n7";
+                    stream.write_all(response).await.unwrap();
+                }
+            }
+        };
+        let result = tokio::select! {
+            () = server => unreachable!(),
+            result = client.call::<u32>(Request::new(method.clone(), "/")) => result,
+        };
+        assert!(matches!(result, Ok(_) | Err(ClientError::Transport { .. })), "{result:?}");
+        assert_eq!(result.ok(), want, "{method} with {lost} lost connections");
+    }
+}
+
+#[tokio::test]
 async fn a_call_without_an_answer_times_out() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let client =
