@@ -161,6 +161,7 @@ async fn status(State(host): State<FakeHost>) -> Json<HostStatus> {
         resources: None,
         draining: false,
         isolation: None,
+        architecture: host_api::Architecture::NATIVE,
     })
 }
 

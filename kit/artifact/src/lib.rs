@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod architecture;
 mod artifact;
 mod canonical;
 mod digest;
@@ -11,6 +12,7 @@ mod manifest;
 mod template;
 mod verify;
 
+pub use architecture::{Architecture, UnsupportedArchitecture};
 pub use artifact::{Artifact, ArtifactKind, BLOBSTORE_META, STATIC_TYPES_META};
 pub use canonical::{canonical_json, canonical_text};
 pub use digest::{HashAlgorithm, Hasher, Hashes, LayerDigest};

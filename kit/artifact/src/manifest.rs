@@ -7,7 +7,7 @@ use sha2::{Digest as _, Sha512_256};
 
 use crate::artifact::is_zero;
 use crate::digest::Hashes;
-use crate::{LayerId, ManifestId, canonical_json};
+use crate::{Architecture, LayerId, ManifestId, canonical_json};
 
 pub const MANIFEST_TYPE: &str = "application/vnd.flynn.image.manifest.v1+json";
 
@@ -89,9 +89,14 @@ pub struct Platform {
 }
 
 impl Platform {
-    /// The platform our images are made for.
+    /// Linux on `architecture`.
+    pub fn linux(architecture: Architecture) -> Self {
+        Self { architecture: architecture.to_string(), os: "linux".to_owned() }
+    }
+
+    /// Linux on amd64.
     pub fn amd64_linux() -> Self {
-        Self { architecture: "amd64".to_owned(), os: "linux".to_owned() }
+        Self::linux(Architecture::Amd64)
     }
 }
 

@@ -81,6 +81,7 @@ pub use join::{
     GROWTH_SERVICE, InvalidJoinToken, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken,
     NewJoinToken,
 };
+pub use kit_artifact::Architecture;
 pub use layers::{LayerCheck, LayerDamage};
 pub use log_search::{LogFilter, LogLine, LogPage, LogPosition, LogQuery, LogRange};
 pub use master_keys::MasterKeys;

@@ -8,8 +8,8 @@ use kit_ids::HostId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ResourceKind;
 use crate::omit::empty;
+use crate::{Architecture, ResourceKind};
 
 /// The answer of `GET /host/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +40,9 @@ pub struct HostStatus {
     /// An extension: how jobs are isolated on this host.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Isolation>,
+    /// An extension: the host's CPU architecture. It is omitted for amd64.
+    #[serde(default, skip_serializing_if = "empty")]
+    pub architecture: Architecture,
 }
 
 /// A host's capacity for jobs and what of it is reserved.

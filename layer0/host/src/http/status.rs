@@ -7,7 +7,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use discoverd_api::Servers;
 use host_api::{
-    Capacity, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, MemberChange,
+    Architecture, Capacity, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, MemberChange,
     NetworkConfig, NetworkConflict, OverlayConfig, ResourceCheck,
 };
 use host_network::{BlockError, NetworkError, Overlay, OverlayBackend, Subnet};
@@ -41,6 +41,7 @@ pub(super) async fn status(State(host): State<Arc<Host>>) -> Json<HostStatus> {
         }),
         draining: settings.draining,
         isolation: Some(host.config.isolation.clone()),
+        architecture: Architecture::NATIVE,
     })
 }
 

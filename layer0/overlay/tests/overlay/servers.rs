@@ -206,6 +206,7 @@ async fn status(State(host): State<Host>) -> Json<HostStatus> {
         resources: None,
         draining: false,
         isolation: None,
+        architecture: host_api::Architecture::NATIVE,
     })
 }
 
