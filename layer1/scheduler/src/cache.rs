@@ -49,7 +49,7 @@ pub(crate) struct Cache {
     pub(crate) has_saved: bool,
     /// The last view of the cluster, with the changes reported since. Standby schedulers have one too.
     pub(crate) last_view: Option<View>,
-    /// Whether the controller did not answer the last time.
+    /// Whether the last read of the whole cluster failed.
     pub(crate) controller_unavailable: bool,
     pub(crate) hosts: BTreeMap<HostId, KnownHost>,
     /// The last state reported to the controller for each job that hosts list.

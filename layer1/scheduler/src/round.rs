@@ -28,7 +28,7 @@ use crate::{hosts, records};
 /// How long after its creation a job shortens the pause between rounds while it starts.
 const STARTUP_WINDOW: Duration = Duration::from_secs(60);
 
-/// The part of the time until a host is lost that a read may take while the controller seems unavailable.
+/// The part of the time until a host is lost that a read may take while the controller may be unavailable.
 const SHORT_READ: u32 = 6;
 
 /// Runs the rounds of one scheduler.
@@ -138,21 +138,26 @@ impl<C: Cluster> Scheduler<C> {
         Ok(plan)
     }
 
-    /// Gets a fencing token and reads the cluster. The timeout is shorter if the controller did not answer the
-    /// last time, because unresponsive hosts become lost only in further rounds.
+    /// Gets a fencing token and reads the cluster.
+    ///
+    /// The first requests have a short timeout, because the connection may be to a host that is down, or the
+    /// controller may be waiting for its database. No host is checked meanwhile, and a break of half of `lost_after`
+    /// restarts the time until a host is lost. The rest of the read has that timeout only if it failed the last time.
     async fn read_view(&mut self, now: Mono) -> Result<View, Unavailable> {
         let Self { cluster, policy, cache, .. } = self;
         let short = policy.lost_after / SHORT_READ;
-        let timeout = if cache.controller_unavailable { short } else { policy.lost_after };
-        let read = async {
+        let first = async {
             // The token makes sure that no scheduler with an older plan changes what is read from here on.
-            let token = tokio::time::timeout(short, cluster.acquire_token());
-            if token.await.unwrap_or_else(|_| Err(no_answer()))? {
+            if cluster.acquire_token().await? {
                 // Another scheduler may have reported job states in the meantime.
                 cache.reported.clear();
             }
-            view::read(&**cluster, cache, policy, now).await
+            cluster.volumes().await
         };
+        let volumes =
+            tokio::time::timeout(short, first).await.unwrap_or_else(|_| Err(no_answer()))?;
+        let timeout = if cache.controller_unavailable { short } else { policy.lost_after };
+        let read = view::read(&**cluster, volumes, cache, policy, now);
         let read = tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| Err(no_answer()));
         self.cache.controller_unavailable = read.is_err();
         read

@@ -37,15 +37,16 @@ pub(crate) struct View {
     pub(crate) orphaned_jobs: Vec<(HostId, JobId)>,
 }
 
-/// Reads the whole cluster. Fails if controller or discoverd do not answer; unresponsive hosts are noted in
-/// the cache.
+/// Reads the rest of the cluster after its volumes. Fails if controller or discoverd do not answer; unresponsive
+/// hosts are noted in the cache.
 pub(crate) async fn read<C: Cluster>(
     cluster: &C,
+    volumes: Vec<Volume>,
     cache: &mut Cache,
     policy: &Policy,
     now: Mono,
 ) -> Result<View, Unavailable> {
-    let mut view = read_records(cluster).await?;
+    let mut view = read_records(cluster, volumes).await?;
     hosts::refresh(cluster, cache, &view, policy, now).await?;
     read_formations(cluster, &mut view).await?;
     read_other_formations(cluster, cache, &mut view, now).await?;
@@ -58,14 +59,15 @@ pub(crate) async fn read<C: Cluster>(
 /// Reads what a standby scheduler has to know in case it becomes the leader while the controller is
 /// unavailable: the active formations with their releases, and which jobs run where.
 pub(crate) async fn read_for_standby<C: Cluster>(cluster: &C) -> Result<View, Unavailable> {
-    let mut view = read_records(cluster).await?;
+    let volumes = cluster.volumes().await?;
+    let mut view = read_records(cluster, volumes).await?;
     read_formations(cluster, &mut view).await?;
     Ok(view)
 }
 
-/// Reads the controller's volumes and the jobs that have not ended.
-async fn read_records<C: Cluster>(cluster: &C) -> Result<View, Unavailable> {
-    let mut view = View { volumes: cluster.volumes().await?, ..View::default() };
+/// Reads the jobs that have not ended.
+async fn read_records<C: Cluster>(cluster: &C, volumes: Vec<Volume>) -> Result<View, Unavailable> {
+    let mut view = View { volumes, ..View::default() };
     for job in cluster.recorded().await? {
         if let Some(id) = records::id_of(&job) {
             view.recorded.insert(id, job);

@@ -84,6 +84,10 @@ impl Simulated {
         if self.world().controller_unavailable {
             return Err(Unavailable("the controller is away".to_owned()));
         }
+        let hangs = self.world().controller_hangs;
+        if hangs {
+            std::future::pending::<()>().await;
+        }
         self.call(effect).await
     }
 

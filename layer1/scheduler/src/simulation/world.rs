@@ -137,6 +137,8 @@ pub(super) struct World {
     /// Calls until the scheduler dies.
     pub(super) calls_left: Option<u32>,
     pub(super) controller_unavailable: bool,
+    /// Requests to the controller get neither a response nor an error.
+    pub(super) controller_hangs: bool,
     pub(super) discovery_unavailable: bool,
     /// Discoverd answers reads and cannot write.
     pub(super) no_quorum: bool,
@@ -195,6 +197,7 @@ impl World {
             scale_changes: false,
             calls_left: None,
             controller_unavailable: false,
+            controller_hangs: false,
             discovery_unavailable: false,
             no_quorum: false,
             durable: DurableState::default(),
