@@ -98,8 +98,9 @@ async fn leader_apart_from(cluster: &Cluster, index: usize) -> anyhow::Result<us
     Ok(found)
 }
 
-/// How long lost jobs may be missing, also when the database and the leading scheduler were lost with them.
-const MAX_RESCHEDULE_SECONDS: f32 = 60.0;
+/// How long lost jobs may be missing, also when the database and the leading scheduler were lost with them. The terms
+/// are the rows of "Time to reschedule" in docs/reliability.md, and 10 s for a job to start on a busy machine.
+const MAX_RESCHEDULE_SECONDS: f32 = 12.5 + LOST_AFTER + 9.0 + 7.0 + 10.0;
 
 /// Turns off the host with the database, the leading scheduler and a job of the app. The job is replaced and apps keep
 /// serving. The controller reports the outage and recovers with the host.
@@ -128,6 +129,7 @@ pub(super) async fn databases_host_is_lost(
     })
     .await
     .with_context(|| output.clone())?;
+    note(&format!("flynn reports the outage after {:.1} s", started.elapsed().as_secs_f32()));
     for node in &rest {
         until_page_on(node).await.with_context(|| logs(cluster))?;
     }
@@ -142,7 +144,11 @@ pub(super) async fn databases_host_is_lost(
     .with_context(|| logs(cluster))?;
     let missing = started.elapsed().as_secs_f32();
     note(&format!("without database and leading scheduler, lost jobs answer after {missing:.1} s"));
-    ensure!(missing < MAX_RESCHEDULE_SECONDS, "lost jobs were missing for {missing:.1} s");
+    ensure!(
+        missing < MAX_RESCHEDULE_SECONDS,
+        "lost jobs were missing for {missing:.1} s\n{}",
+        logs(cluster)
+    );
     if times.long {
         tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     }
