@@ -64,6 +64,7 @@ struct Patch {
 
 /// x86-64, by the calling convention of C.
 fn patches(seconds: i32) -> anyhow::Result<Vec<Patch>> {
+    ensure!(std::env::consts::ARCH == "x86_64", "a host's clock can be set only on amd64");
     let seconds = seconds.to_le_bytes();
     // mov eax, NUMBER; syscall
     let ask = |number: u8| [&[0xb8, number, 0, 0, 0][..], &[0x0f, 0x05]].concat();
@@ -188,6 +189,7 @@ fn function(image: &[u8], name: &str) -> Option<(u64, u64)> {
 }
 
 #[cfg(test)]
+#[cfg(target_arch = "x86_64")]
 mod tests {
     use super::*;
     use std::process::{Child, Command, Stdio};

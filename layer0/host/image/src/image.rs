@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use kit_artifact::{ImageManifest, LAYER_TYPE, MANIFEST_TYPE, canonical_text};
+use kit_artifact::{Architecture, ImageManifest, LAYER_TYPE, MANIFEST_TYPE, canonical_text};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512_256};
@@ -49,8 +49,8 @@ impl Image {
                 json!({"id": layer.id, "type": LAYER_TYPE, "length": layer.size, "hashes": layer.hashes})
             })
             .collect();
-        let rootfs =
-            json!([{"platform": {"architecture": "amd64", "os": "linux"}, "layers": layers}]);
+        let platform = json!({"architecture": Architecture::NATIVE.as_str(), "os": "linux"});
+        let rootfs = json!([{"platform": platform, "layers": layers}]);
         let manifest = json!({"_type": MANIFEST_TYPE, "rootfs": rootfs});
         Self::of_manifest(name, &manifest, host_url)
     }

@@ -14,7 +14,8 @@ const BUILD_MIN: Bytes = Bytes::gib(1);
 const BUILD_MAX: Bytes = Bytes::gib(8);
 const BUILD_STEP: Bytes = Bytes::mib(128);
 
-/// Refaulted pages per check from which a job is thrashing: 1 MB per second with 4 KB pages.
+/// Refaulted pages per check from which a job is thrashing: 1 MB per second with 4 KB pages,
+/// and 16 MB with 64 KB pages, where each fault also reads more.
 const REFAULTS_PER_CHECK: u64 = 1280;
 /// How many consecutive checks must find thrashing.
 const CHECKS_BEFORE_REPORT: u32 = 2;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use axum::extract::State;
 use discoverd_api::Servers;
 use host_api::{
-    Architecture, Capacity, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, MemberChange,
-    NetworkConfig, NetworkConflict, OverlayConfig, ResourceCheck,
+    Architecture, Capacity, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus,
+    MemberChange, NetworkConfig, NetworkConflict, OverlayConfig, ResourceCheck,
 };
 use host_network::{BlockError, NetworkError, Overlay, OverlayBackend, Subnet};
 use kit_http::{ApiError, Json, Query};

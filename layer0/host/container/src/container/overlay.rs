@@ -21,7 +21,7 @@ use crate::protocol::LayerMethod;
 use crate::sys::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY};
 
 const LAYER_ATTRIBUTES: u64 = ATTR_RDONLY | ATTR_NOSUID | ATTR_NODEV;
-/// Maximum length of the options of mount(2): one page.
+/// Maximum length of the options of mount(2): one page of the smallest size.
 const CLASSIC_OPTIONS_MAX: usize = 4095;
 
 /// The parts of a job's root.

@@ -65,8 +65,9 @@ fn wait(pid: i32, output: PipeReader) -> (i32, Vec<u8>) {
         let mut fds: Vec<_> = output.iter().map(|pipe| PollFd::new(pipe, PollFlags::IN)).collect();
         let is_readable = poll(&mut fds, Some(&timeout)) == Ok(1);
         if let Some(pipe) = output.as_mut().filter(|_| is_readable) {
-            // A pipe holds no more than this, so one read after the exit gets the rest.
-            let mut chunk = vec![0; 64 << 10];
+            // One read after the exit must get the rest, and a pipe's capacity depends on the page size.
+            let capacity = rustix::pipe::fcntl_getpipe_size(&*pipe).unwrap_or(64 << 10);
+            let mut chunk = vec![0; capacity];
             match pipe.read(&mut chunk) {
                 Ok(count @ 1..) => tail.extend_from_slice(&chunk[..count]),
                 Ok(0) | Err(_) => output = None,

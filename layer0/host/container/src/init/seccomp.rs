@@ -1,6 +1,9 @@
 //! The system calls that jobs may not make. This is a deny list, so that jobs can use what newer
 //! kernels add. Calls that are dangerous in a container are listed with the capability that allows
 //! them.
+//!
+//! The lists hold the numbers of the native 64-bit ABI. Every compiled filter kills a process that
+//! calls through another one (i386 on amd64, AArch32 on arm64), where the numbers differ.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,7 +20,10 @@ use super::Capabilities;
 const EPERM: SeccompAction = SeccompAction::Errno(libc::EPERM as u32);
 const ENOSYS: SeccompAction = SeccompAction::Errno(libc::ENOSYS as u32);
 
-const ALWAYS: [i64; 21] = [
+const TARGET: TargetArch =
+    if cfg!(target_arch = "aarch64") { TargetArch::aarch64 } else { TargetArch::x86_64 };
+
+const ALWAYS: [i64; 16] = [
     libc::SYS_add_key,
     libc::SYS_keyctl,
     libc::SYS_request_key,
@@ -33,13 +39,21 @@ const ALWAYS: [i64; 21] = [
     libc::SYS_quotactl,
     libc::SYS_nfsservctl,
     libc::SYS_lookup_dcookie,
-    libc::SYS_uselib,
-    libc::SYS_ustat,
-    libc::SYS_sysfs,
-    libc::SYS__sysctl,
     libc::SYS_vhangup,
-    libc::SYS_modify_ldt,
 ];
+
+/// Like [`ALWAYS`], for calls that arm64 does not have.
+#[cfg(target_arch = "x86_64")]
+const ALWAYS_ON_X86: &[i64] =
+    &[libc::SYS_uselib, libc::SYS_ustat, libc::SYS_sysfs, libc::SYS__sysctl, libc::SYS_modify_ldt];
+#[cfg(not(target_arch = "x86_64"))]
+const ALWAYS_ON_X86: &[i64] = &[];
+
+/// Access to I/O ports, which only x86 has.
+#[cfg(target_arch = "x86_64")]
+const PORT_IO: &[i64] = &[libc::SYS_iopl, libc::SYS_ioperm];
+#[cfg(not(target_arch = "x86_64"))]
+const PORT_IO: &[i64] = &[];
 
 /// Refused unless the job has the capability that the kernel requires.
 const UNLESS: [(CapabilitySet, &[i64]); 9] = [
@@ -88,7 +102,7 @@ const UNLESS: [(CapabilitySet, &[i64]); 9] = [
     ),
     (CapabilitySet::SYSLOG, &[libc::SYS_syslog]),
     (CapabilitySet::DAC_READ_SEARCH, &[libc::SYS_open_by_handle_at, libc::SYS_name_to_handle_at]),
-    (CapabilitySet::SYS_RAWIO, &[libc::SYS_iopl, libc::SYS_ioperm]),
+    (CapabilitySet::SYS_RAWIO, PORT_IO),
     (CapabilitySet::BPF, &[libc::SYS_bpf, libc::SYS_perf_event_open]),
 ];
 
@@ -110,7 +124,7 @@ fn deny(capabilities: Capabilities) -> io::Result<BpfProgram> {
         .iter()
         .filter(|(needed, _)| !capabilities.has(*needed))
         .flat_map(|(_, calls)| *calls);
-    rules.extend(ALWAYS.iter().chain(refused).map(|call| (*call, Vec::new())));
+    rules.extend(ALWAYS.iter().chain(ALWAYS_ON_X86).chain(refused).map(|call| (*call, Vec::new())));
     if !capabilities.has(CapabilitySet::SYS_ADMIN) {
         rules.insert(SYS_clone, new_namespaces()?);
     }
@@ -129,7 +143,8 @@ fn no_clone3() -> io::Result<BpfProgram> {
     compile(BTreeMap::from([(SYS_clone3, Vec::new())]), ENOSYS)
 }
 
-/// Refuses x32 system calls, whose numbers are not in the lists above.
+/// Refuses x32 system calls, whose numbers are not in the lists above, although the kernel reports
+/// the native architecture for them. No call of arm64 has such a number.
 fn x32_guard() -> BpfProgram {
     const LOAD_NUMBER: u16 = 0x20;
     const JUMP_IF_AT_LEAST: u16 = 0x35;
@@ -145,7 +160,8 @@ fn x32_guard() -> BpfProgram {
     ]
 }
 
-/// Refuses clone with any namespace flag: one rule per flag.
+/// Refuses clone with any namespace flag: one rule per flag. The order of clone's other arguments
+/// differs between amd64 and arm64, but the flags come first on both.
 fn new_namespaces() -> io::Result<Vec<SeccompRule>> {
     let flags = [
         libc::CLONE_NEWUSER,
@@ -186,7 +202,21 @@ fn compile(
     rules: BTreeMap<i64, Vec<SeccompRule>>,
     refusal: SeccompAction,
 ) -> io::Result<BpfProgram> {
-    let filter = SeccompFilter::new(rules, SeccompAction::Allow, refusal, TargetArch::x86_64)
+    let filter = SeccompFilter::new(rules, SeccompAction::Allow, refusal, TARGET)
         .map_err(io::Error::other)?;
     filter.try_into().map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn filters_kill_callers_of_another_abi() {
+        // The offset of `arch` in `seccomp_data`, and AUDIT_ARCH_* of linux/audit.h.
+        let (offset, native): (u32, u32) =
+            (4, if cfg!(target_arch = "aarch64") { 0xc000_00b7 } else { 0xc000_003e });
+        let operands: Vec<u32> = no_clone3().unwrap().iter().take(3).map(|step| step.k).collect();
+        assert_eq!(operands, [offset, native, libc::SECCOMP_RET_KILL_PROCESS]);
+    }
 }

@@ -32,7 +32,10 @@ pub(crate) fn cached(path: &str) -> PathBuf {
 }
 
 pub(crate) fn can_run() -> bool {
+    #[cfg(target_arch = "x86_64")]
     let has_avx = std::arch::is_x86_feature_detected!("avx");
+    #[cfg(not(target_arch = "x86_64"))]
+    let has_avx = false;
     if !has_avx {
         report("skipped: MongoDB requires AVX");
     }
