@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use host_api::HostClient;
+use host_api::{Architecture, HostClient};
 use kit_backoff::Backoff;
 use kit_http::ClientError;
 use kit_ids::HostId;
@@ -18,6 +18,7 @@ pub struct Host {
     pub id: HostId,
     pub ip: String,
     pub client: HostClient,
+    pub architecture: Architecture,
 }
 
 /// Too few hosts came online before the timeout.
@@ -27,6 +28,22 @@ pub struct HostsMissing {
     wanted: usize,
     online: usize,
     missing: Vec<String>,
+}
+
+/// The hosts cannot form a cluster, because no image would run on all of them.
+#[derive(Debug, thiserror::Error)]
+#[error("the hosts have different architectures: create the cluster from hosts of only one{}", list(.hosts))]
+pub struct MixedArchitectures {
+    hosts: Vec<String>,
+}
+
+/// Fails unless all hosts have the same architecture.
+pub(crate) fn check_architecture(hosts: &[Host]) -> Result<(), MixedArchitectures> {
+    if hosts.windows(2).all(|pair| pair[0].architecture == pair[1].architecture) {
+        return Ok(());
+    }
+    let describe = |host: &Host| format!("{} ({}): {}", host.id, host.ip, host.architecture);
+    Err(MixedArchitectures { hosts: hosts.iter().map(describe).collect() })
 }
 
 /// Waits until `wanted` of the hosts at `urls` respond, and returns them sorted by address.
@@ -65,7 +82,7 @@ pub(crate) async fn connect(url: &str) -> Result<Host, ClientError> {
     let status = client.status().await?;
     let advertised = url_host(&status.url);
     let ip = if advertised.is_empty() { url_host(url) } else { advertised }.to_owned();
-    Ok(Host { id: status.id, ip, client })
+    Ok(Host { id: status.id, ip, client, architecture: status.architecture })
 }
 
 fn url_host(url: &str) -> &str {
@@ -79,8 +96,8 @@ fn ip_order(text: &str) -> (Option<std::net::IpAddr>, &str) {
     (text.parse().ok(), text)
 }
 
-fn list(missing: &[String]) -> String {
-    missing.iter().map(|host| format!("\n  {host}")).collect()
+fn list(hosts: &[String]) -> String {
+    hosts.iter().map(|host| format!("\n  {host}")).collect()
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use crate::actions::{self, ActionError, Context, keys};
 use crate::backup::{FromBackupError, Source};
-use crate::cluster::{self, Host, HostsMissing};
+use crate::cluster::{self, Host, HostsMissing, MixedArchitectures};
 use crate::options::{Options, OptionsError};
 use crate::output::{DONE_BEFORE, Sink, StepEvent, StepState};
 use crate::platform::{CLUSTER_KEY, COMPONENT_KEY};
@@ -44,6 +44,8 @@ pub enum BootstrapError {
     Store(#[from] crate::StoreError),
     #[error(transparent)]
     Hosts(#[from] HostsMissing),
+    #[error(transparent)]
+    Architectures(#[from] MixedArchitectures),
     #[error("another update is running on host {0}: wait until it has finished")]
     UpdateRunning(String),
     #[error("step {step} failed")]
@@ -101,6 +103,7 @@ async fn run_recorded(
     emit(sink, ONLINE_HOSTS, "check", StepState::Start, None);
     let hosts =
         cluster::online(&options.host_urls(), options.hosts_wanted(), options.timeout).await;
+    let hosts = hosts.map_err(BootstrapError::from).and_then(of_one_architecture);
     emit_check_result(sink, ONLINE_HOSTS, &hosts);
     let hosts = hosts?;
     let resumed = keys::resume(&hosts, record).await;
@@ -120,6 +123,11 @@ async fn run_recorded(
     let is_key_retired = keys::is_cluster_key_retired(&context).await;
     let host_ips = hosts.into_iter().map(|host| host.ip).collect();
     Ok(Outcome { host_ips, cluster_add: cluster_add(record, options), is_key_retired })
+}
+
+fn of_one_architecture(hosts: Vec<Host>) -> Result<Vec<Host>, BootstrapError> {
+    cluster::check_architecture(&hosts)?;
+    Ok(hosts)
 }
 
 /// Reads the backup before anything is changed: a damaged one starts nothing.

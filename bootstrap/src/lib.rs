@@ -29,7 +29,7 @@ pub use actions::ActionError;
 pub use actions::keys::controller_key;
 pub use actions::layer0::META_LAYER0;
 pub use backup::{FromBackupError, RestoreProblems};
-pub use cluster::{Host, HostsMissing};
+pub use cluster::{Host, HostsMissing, MixedArchitectures};
 pub use coordination::Members;
 pub use defaults::{NETWORK_VARIABLE, job_network};
 pub use engine::{

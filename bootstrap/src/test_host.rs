@@ -51,7 +51,8 @@ impl TestHost {
         let listener = TcpListener::bind(addr).await.unwrap();
         let addr = kit_http::serve(tasks, listener, router).unwrap().addr();
         let client = HostClient::new(&format!("http://{addr}")).unwrap();
-        (mock, Host { id: id.parse().unwrap(), ip: addr.ip().to_string(), client })
+        let architecture = host_api::Architecture::Amd64;
+        (mock, Host { id: id.parse().unwrap(), ip: addr.ip().to_string(), client, architecture })
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, HostState> {

@@ -11,7 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use clap::Args;
 use host_api::{
-    EncryptionMode, EncryptionSeed, HostClient, JoinRequest, JoinResponse, JoinToken, Peer,
+    Architecture, EncryptionMode, EncryptionSeed, HostClient, JoinRequest, JoinResponse, JoinToken,
+    Peer,
 };
 use kit_ids::HostId;
 use operator::{BootstrapOptions, Growth, Joined, hinted, stdout};
@@ -117,8 +118,15 @@ pub async fn run(
             let no_wireguard = created.as_ref().err().map(|error| format!("{error:#}"));
             let (private_key, wireguard) = created.ok().unzip();
             let version = version.to_owned();
-            let mut request =
-                JoinRequest { id, address, version, dry_run: true, wireguard, no_wireguard };
+            let mut request = JoinRequest {
+                id,
+                address,
+                version,
+                architecture: Architecture::NATIVE,
+                dry_run: true,
+                wireguard,
+                no_wireguard,
+            };
             let offer = admission::send(&token, &request).await?;
             check(&args.data_dir, earlier.as_ref(), &offer, find_conflicts).await?;
             request.dry_run = false;

@@ -2,7 +2,7 @@
 
 use kit_diagnostics::with_causes;
 
-use super::{BootstrapError, ONLINE_HOSTS, Outcome, emit, emit_check_result};
+use super::{BootstrapError, ONLINE_HOSTS, Outcome, emit, emit_check_result, of_one_architecture};
 use crate::actions::layer0::{self, META_LAYER0, Mode};
 use crate::actions::{self, ActionError, Context};
 use crate::cluster::{self, Host};
@@ -56,7 +56,7 @@ pub(super) async fn run(options: &Options, sink: &mut dyn Sink) -> Result<Outcom
         return Err(failed(ONLINE_HOSTS)(ActionError::HasPlatform));
     }
     emit(sink, ONLINE_HOSTS, "check", StepState::Start, None);
-    let hosts = online(options, sink).await;
+    let hosts = online(options, sink).await.and_then(of_one_architecture);
     emit_check_result(sink, ONLINE_HOSTS, &hosts);
     let hosts = hosts?;
     if !layer0::is_alone(&hosts).await.map_err(failed("discoverd"))? {
@@ -121,7 +121,7 @@ pub(super) async fn take_over(
     }
     super::check(&steps::all(), options)?;
     let (urls, wanted) = (options.host_urls(), options.hosts_wanted());
-    let hosts = cluster::online(&urls, wanted, options.timeout).await?;
+    let hosts = of_one_architecture(cluster::online(&urls, wanted, options.timeout).await?)?;
     let domain = Action::RequireEnv(vec!["CLUSTER_DOMAIN"]);
     perform("require-env", &domain, &hosts, options, record, sink).await?;
     let ports = Action::ResourceCheck(vec![steps::http_port(), steps::https_port()]);

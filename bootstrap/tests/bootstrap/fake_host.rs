@@ -12,8 +12,8 @@ use axum::routing::{get, post, put};
 use bootstrap::Options;
 use discoverd_api::Instance;
 use host_api::{
-    ActiveJob, DiscoverdConfig, HostPort, HostStatus, Job, JobStatus, NetworkConfig, ResourceCheck,
-    Timestamp, VolumeInfo,
+    ActiveJob, Architecture, DiscoverdConfig, HostPort, HostStatus, Job, JobStatus, NetworkConfig,
+    ResourceCheck, Timestamp, VolumeInfo,
 };
 use kit_http::{ApiError, Json};
 use kit_ids::JobId;
@@ -44,6 +44,7 @@ pub(crate) struct Inner {
     pub(crate) broken: u32,
     /// Whether it never gets a subnet.
     pub(crate) without_network: bool,
+    pub(crate) architecture: Architecture,
 }
 
 impl FakeHost {
@@ -61,6 +62,7 @@ impl FakeHost {
             busy: 0,
             broken: 0,
             without_network: false,
+            architecture: Architecture::Amd64,
         };
         let addr = listener.local_addr()?;
         let host = Self { inner: Arc::new(Mutex::new(inner)), addr };
@@ -161,7 +163,7 @@ async fn status(State(host): State<FakeHost>) -> Json<HostStatus> {
         resources: None,
         draining: false,
         isolation: None,
-        architecture: host_api::Architecture::NATIVE,
+        architecture: inner.architecture,
     })
 }
 

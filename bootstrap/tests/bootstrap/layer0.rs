@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use bootstrap::Options;
-use host_api::{JobStatus, META_PREDECESSOR};
+use host_api::{Architecture, JobStatus, META_PREDECESSOR};
 use kit_ids::JobId;
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
@@ -244,6 +244,23 @@ async fn three_hosts(tasks: &Tasks) -> Vec<FakeHost> {
             return hosts;
         }
     }
+}
+
+#[tokio::test]
+async fn hosts_of_different_architectures_start_nothing() {
+    let (tasks, dir) = (Tasks::root("test"), tempfile::tempdir().unwrap());
+    let hosts = three_hosts(&tasks).await;
+    hosts[2].lock().architecture = Architecture::Arm64;
+    let options = Options {
+        peer_ips: [1, 2, 3].map(|n| Ipv4Addr::new(127, 0, 0, n)).to_vec(),
+        host_port: hosts[0].port(),
+        ..hosts[0].options(dir.path())
+    };
+    let refused = run(options).await;
+    let failure = refused.failure();
+    assert!(failure.contains("the hosts have different architectures"), "{failure}");
+    assert!(failure.contains("host3 (127.0.0.3): arm64"), "{failure}");
+    assert!(hosts.iter().all(|host| host.lock().added.is_empty()));
 }
 
 #[tokio::test]

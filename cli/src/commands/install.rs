@@ -117,10 +117,11 @@ async fn install(mut args: Args, destinations: Vec<Ssh>, context: &mut Context<'
         context.stderr(format!("  {}: {} at {address}", ssh.destination, facts.get("hostname")))?;
     }
     if package.is_some() && build.is_none() {
-        context.stderr(
-            "warning: flynn-build_VERSION_amd64.deb is not in the directory of --package: \
+        context.stderr(format!(
+            "warning: {} is not in the directory of --package: \
              without it, the cluster cannot build apps",
-        )?;
+            first.package_file("flynn-build")
+        ))?;
     }
     if args.check {
         return context.stderr(

@@ -153,6 +153,25 @@ async fn every_unsuitable_host_is_named_before_any_change() {
 }
 
 #[tokio::test]
+async fn hosts_and_package_must_have_one_architecture() {
+    let laptop = Laptop::new();
+    laptop.write("flynn_1_amd64.deb", PACKAGE);
+    laptop.write("flynn_1_arm64.deb", PACKAGE);
+    (1..=3).for_each(|number| laptop.host(number, "architecture=arm64"));
+    laptop.host(4, "architecture=amd64");
+    let mixed = "h4: it is amd64, but h1 is arm64: use hosts of one architecture";
+    laptop.is_refused("--package flynn_1_arm64.deb h1 h4 h3", &[mixed]).await;
+    let pass = "pass --package flynn_VERSION_arm64.deb";
+    let foreign = format!("h1: it is arm64, but the package is for amd64: {pass}");
+    laptop.is_refused("--package flynn_1_amd64.deb h1", &[foreign.as_str()]).await;
+    let missing = format!("h1: Flynn is not installed: {pass}");
+    laptop.is_refused("h1", &[missing.as_str()]).await;
+    let output = laptop.install("--check --package flynn_1_arm64.deb h1 h2 h3").await;
+    let warning = "warning: flynn-build_VERSION_arm64.deb is not in";
+    assert!(output.status == 0 && output.err.contains(warning), "{output:?}");
+}
+
+#[tokio::test]
 async fn existing_clusters_are_protected() {
     let laptop = Laptop::new();
     (1..=4).for_each(|number| laptop.host(number, "version=1"));

@@ -7,7 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
+use host_api::Architecture;
 use kit_units::Bytes;
+use operator::hinted;
 
 const NAME: &str = "flynn";
 /// The package with the Debian layers of the build images.
@@ -36,14 +38,22 @@ impl Package {
         let size = fs::metadata(file).with_context(|| format!("cannot read {name}"))?.len();
         let file = std::path::absolute(file)?;
         let mut show = Command::new("dpkg-deb");
-        show.args(["--show", "--showformat=${Package} ${Version} ${Installed-Size}"]);
+        show.args([
+            "--show",
+            "--showformat=${Package} ${Version} ${Architecture} ${Installed-Size}",
+        ]);
         let fields = output(show.arg(&file));
         let fields = fields.with_context(|| format!("{name} is not a Debian package (.deb)"))?;
-        let [package @ (NAME | BUILD_NAME), version, kilobytes] =
+        let [package @ (NAME | BUILD_NAME), version, architecture, kilobytes] =
             fields.split(' ').collect::<Vec<_>>()[..]
         else {
             bail!("{name} is not a {NAME} package")
         };
+        let own = Architecture::NATIVE;
+        if architecture != own.as_str() {
+            let message = format!("{name} is a package for {architecture}, but this host is {own}");
+            return Err(hinted(message, format!("use {}", own.package_file(package, version))));
+        }
         let unpacked = kilobytes.parse::<u64>().unwrap_or(0).saturating_mul(1024).max(size);
         Ok(Self {
             file,
@@ -191,4 +201,30 @@ fn output(command: &mut Command) -> anyhow::Result<String> {
     let done = done.with_context(|| format!("cannot start {program}"))?;
     ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
     Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_packages_of_the_own_architecture_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, file) = (dir.path().join("root"), dir.path().join("flynn.deb"));
+        create_directory(&root.join("DEBIAN")).unwrap();
+        for architecture in [Architecture::Amd64, Architecture::Arm64] {
+            let control = format!("Package: flynn\nVersion: 1\nArchitecture: {architecture}\n");
+            fs::write(root.join("DEBIAN/control"), control).unwrap();
+            let mut build = Command::new("dpkg-deb");
+            output(build.args(["--nocheck", "--build"]).arg(&root).arg(&file)).unwrap();
+            let (opened, own) = (Package::open(&file), Architecture::NATIVE);
+            if architecture == own {
+                assert_eq!(opened.unwrap().version, "1");
+            } else {
+                let error = operator::format_error(&opened.unwrap_err());
+                let end = format!("but this host is {own}\nhint: use flynn_1_{own}.deb\n");
+                assert!(error.ends_with(&end), "{error}");
+            }
+        }
+    }
 }

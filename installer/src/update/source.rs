@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::Context as _;
+use host_api::Architecture;
 use operator::hinted;
 
 const SCRIPT: &str = include_str!("../../../packaging/download.sh");
@@ -61,7 +62,7 @@ impl Source {
         // In its own process group, it survives Ctrl-C.
         cleanup.stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
         let download = Download {
-            package: dir.join(format!("flynn_{version}_amd64.deb")),
+            package: dir.join(Architecture::NATIVE.package_file("flynn", version)),
             cleanup: cleanup.spawn().context("cannot start sh")?,
         };
         run(script().arg(&self.file).arg(&dir).arg(version))?;

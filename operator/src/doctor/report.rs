@@ -36,6 +36,7 @@ pub(crate) enum NoResponse {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HostResponse {
     pub(crate) version: String,
+    pub(crate) architecture: host_api::Architecture,
     pub(crate) draining: bool,
     /// Whether `bootstrap --layer0` started its discoverd.
     pub(crate) has_layer0_mark: bool,

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use host_image::{Image, Images, Layer, LayerStore, import};
+use kit_artifact::Architecture;
 use serde::{Deserialize, Serialize};
 
 use operator::{BUILD_IMAGES, stdout};
@@ -84,7 +85,8 @@ fn previous_debian_layers(images: &Images, name: &str) -> anyhow::Result<Option<
     };
     stdout(&format!(
         "warning: {name} keeps its previous compilers and tools, because {CAUSE}: run \
-         `flynn-host update --file flynn-build_VERSION_amd64.deb`\n"
+         `flynn-host update --file {}`\n",
+        Architecture::NATIVE.package_file("flynn-build", "VERSION")
     ));
     let mut layers = previous.layers()?;
     layers.pop();

@@ -205,8 +205,9 @@ impl OldJob {
     ) -> Result<(Host, JobId), ActionError> {
         let failed = || call(format!("querying host {}", self.host));
         let client = HostClient::new(&format!("http://{}", self.host)).map_err(failed())?;
-        let id = client.status().await.map_err(failed())?.id;
-        let host = Host { id, ip: String::new(), client };
+        let status = client.status().await.map_err(failed())?;
+        let host =
+            Host { id: status.id, ip: String::new(), client, architecture: status.architecture };
         self.free_volumes(&host.client).await?;
         job.id = JobId::random(&host.id);
         job.config.env.insert(JOB_ID.to_owned(), job.id.to_string());

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use controller_api::{App, Client, Release};
+use host_api::Architecture;
 
 use super::super::run_app::{Plan, image};
 use super::super::{ActionError, Context, call};
@@ -43,7 +44,8 @@ pub(crate) async fn missing_build_image(
     match image(name, hosts).await {
         Err(ActionError::NoImage(_)) if BUILD_IMAGES.contains(&name) => Ok(Some(format!(
             "no host has the image {name}, which builds need: install it with \
-             `flynn-host update --file flynn-build_VERSION_amd64.deb`"
+             `flynn-host update --file {}`",
+            Architecture::NATIVE.package_file("flynn-build", "VERSION")
         ))),
         found => found.map(|_| None),
     }

@@ -79,7 +79,7 @@ async fn this_host(context: &Context<'_>) -> Result<[Host; 1], ActionError> {
     let client = HostClient::new(&context.options.local_host_url);
     let client = client.map_err(call("connecting to this host"))?;
     let status = client.status().await.map_err(call("querying this host"))?;
-    Ok([Host { id: status.id, ip: String::new(), client }])
+    Ok([Host { id: status.id, ip: String::new(), client, architecture: status.architecture }])
 }
 
 /// Future builds and slugs use the new image.

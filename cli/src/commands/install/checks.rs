@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use kit_artifact::Architecture;
 use kit_ids::HostId;
 
 use super::package::Package;
@@ -18,6 +19,18 @@ pub(super) struct Host<'a> {
     pub(super) facts: Facts,
     /// Its address in the cluster.
     pub(super) address: Ipv4Addr,
+}
+
+impl Host<'_> {
+    /// `None` if it is unsupported, which the host reports as a problem itself.
+    fn architecture(&self) -> Option<Architecture> {
+        self.facts.get("architecture").parse().ok()
+    }
+
+    /// The file of `package` that this host needs, for messages.
+    pub(super) fn package_file(&self, package: &str) -> String {
+        self.architecture().unwrap_or_default().package_file(package, "VERSION")
+    }
 }
 
 /// One line for each problem, with the host's name.
@@ -166,6 +179,24 @@ fn choose_address(
     Ok(default)
 }
 
+/// Compares a host's architecture with that of the first host, and with that of the package.
+fn architecture_conflict(
+    host: &Host<'_>,
+    earlier: &[Host<'_>],
+    package: Option<&Package>,
+) -> Option<String> {
+    let own = host.architecture()?;
+    let first = earlier.iter().find_map(|it| Some((&it.ssh.destination, it.architecture()?)));
+    if let Some((other, theirs)) = first.filter(|(_, theirs)| *theirs != own) {
+        return Some(format!(
+            "it is {own}, but {other} is {theirs}: use hosts of one architecture"
+        ));
+    }
+    let built_for = package?.architecture().filter(|it| *it != own)?;
+    let file = host.package_file("flynn");
+    Some(format!("it is {own}, but the package is for {built_for}: pass --package {file}"))
+}
+
 /// Compares a host's name, address and package with those of the earlier hosts.
 fn conflicts(
     host: &Host<'_>,
@@ -194,6 +225,7 @@ fn conflicts(
         let (address, same) = (host.address, &same.ssh.destination);
         found.push(format!("{same} has the address {address} too: choose others with --peer-ips"));
     }
+    found.extend(architecture_conflict(host, earlier, package));
     let version = facts.get("version");
     let differs = |it: &&Host<'_>| it.facts.has("version") && it.facts.get("version") != version;
     match package {
@@ -206,7 +238,8 @@ fn conflicts(
         Some(_) => {}
         None if version.is_empty() && downloads => {}
         None if version.is_empty() => {
-            found.push("Flynn is not installed: pass --package flynn_VERSION_amd64.deb".to_owned());
+            let file = host.package_file("flynn");
+            found.push(format!("Flynn is not installed: pass --package {file}"));
         }
         None => found.extend(earlier.iter().find(differs).map(|other| {
             let (other, theirs) = (&other.ssh.destination, other.facts.get("version"));

@@ -31,9 +31,12 @@ installed_checksum() { awk -v version="$(installed_version)" '$2 "" == version {
 
 source_address() { ip -4 -o route get "$1" 2>/dev/null | sed -n 's/.* src \([0-9.]*\).*/\1/p'; }
 
+# Not the kernel's: a 32-bit system can run on a 64-bit kernel, as Raspberry Pi OS does.
+architecture() { dpkg --print-architecture 2>/dev/null; }
+
 check_system() {
-  [ "$(uname -m)" = x86_64 ] || fail "its architecture is $(uname -m): amd64 is required"
   command -v apt-get >/dev/null || fail 'apt-get was not found: Debian or Ubuntu is required'
+  [[ $(architecture) =~ ^(amd64|arm64)$ ]] || fail "its architecture is $(architecture): amd64 or arm64 is required"
   command -v ip >/dev/null || fail 'ip was not found: run apt-get install iproute2'
 }
 
@@ -60,6 +63,7 @@ step_inspect() {
   # Machines that were cloned from one image share /etc/machine-id.
   fact machine "$(cat /proc/sys/kernel/random/boot_id) $(readlink /proc/self/ns/net)"
   fact hostname "$(uname -n)"
+  fact architecture "$(architecture)"
   fact host-id "$(cat "$data_dir/host-id" 2>/dev/null)"
   fact default-address "$(source_address 192.0.2.1)"
   ip -4 -o address show scope global 2>/dev/null | awk '{sub("/.*", "", $4); print $4}' | facts address
@@ -126,8 +130,8 @@ step_unpack() {
     rm -f "$file"
     fail 'the uploaded package is damaged, and was deleted'
   fi
-  [ "$(dpkg-deb --field "$file" Package Architecture | xargs)" = "Package: $package Architecture: amd64" ] ||
-    fail "the file is not the package $package for amd64"
+  [ "$(dpkg-deb --field "$file" Package Architecture | xargs)" = "Package: $package Architecture: $(architecture)" ] ||
+    fail "the file is not the package $package for $(architecture)"
   export -f install_package apt_install installed_version
   # shellcheck disable=SC2016 # the inner shell expands it
   exclusively bash -c 'install_package "$@"' - "$uploads" "$1"
@@ -170,7 +174,7 @@ step_releases() {
 }
 
 step_release() {
-  export -f install_release download apt_install installed_version
+  export -f install_release architecture download apt_install installed_version
   # shellcheck disable=SC2016 # the inner shell expands it
   exclusively bash -c 'install_release "$@"' - "$uploads" "$1"
 }
@@ -180,7 +184,7 @@ install_release() {
   # An earlier run may have finished without its connection.
   [ "$(installed_version)" != "$2" ] || [ -e "$1/pending" ] || return 0
   download "$1/release" "$2" >/dev/null && echo "$2" >"$1/pending" &&
-    apt_install "$1" "$1"/release/{flynn,flynn-build}"_$2_amd64.deb" && rm "$1/pending" || status=1
+    apt_install "$1" "$1"/release/{flynn,flynn-build}"_$2_$(architecture).deb" && rm "$1/pending" || status=1
   rm -rf "$1/release"
   return "$status"
 }

@@ -3,6 +3,7 @@
 use std::io::{self, Read as _, SeekFrom};
 use std::path::PathBuf;
 
+use kit_artifact::Architecture;
 use kit_oci::{Algorithm, Hasher};
 use tokio::io::AsyncSeekExt as _;
 use tokio_util::io::InspectReader;
@@ -41,6 +42,11 @@ impl Package {
         Ok(Some(Self { is_build: true, ..Self::open(path).await? }))
     }
 
+    /// The architecture in the file's name, if it has one. Hosts also check the package's own field before they install it.
+    pub(super) fn architecture(&self) -> Option<Architecture> {
+        self.path.file_stem()?.to_str()?.rsplit_once('_')?.1.parse().ok()
+    }
+
     fn read(path: PathBuf) -> Result<Self> {
         let unreadable = || Error::io(format!("could not read {}", path.display()));
         let mut file = std::fs::File::open(&path).map_err(unreadable())?;
@@ -48,7 +54,7 @@ impl Package {
         file.by_ref().take(MAGIC.len() as u64).read_to_end(&mut start).map_err(unreadable())?;
         if start != MAGIC {
             return Err(Error::msg(format!("{} is not a Debian package", path.display()))
-                .hint("script/package builds flynn_VERSION_amd64.deb"));
+                .hint("script/package builds flynn_VERSION_ARCH.deb"));
         }
         let mut hasher = Hasher::new(Algorithm::Sha256);
         let size = io::copy(&mut MAGIC.chain(file), &mut hasher).map_err(unreadable())?;

@@ -8,7 +8,7 @@ use kit_http::{ClientError, Ignored, Request};
 use kit_ids::HostId;
 use serde::{Deserialize, Serialize};
 
-use crate::{EncryptionMode, HostClient, Peer, PeerList};
+use crate::{Architecture, EncryptionMode, HostClient, Peer, PeerList};
 
 /// The only path on the join port, which is the port after that of the host API.
 pub const JOIN_PATH: &str = "/join";
@@ -118,6 +118,9 @@ pub struct JoinRequest {
     /// The new host's address. The request must come from it, or from the endpoint in `wireguard`.
     pub address: Ipv4Addr,
     pub version: String,
+    /// Older versions omit it, and are amd64.
+    #[serde(default)]
+    pub architecture: Architecture,
     /// Check the request, but neither admit the host nor use the token.
     #[serde(default)]
     pub dry_run: bool,

@@ -7,7 +7,8 @@ use axum::Extension;
 use axum::extract::{ConnectInfo, State};
 use futures_util::future::join_all;
 use host_api::{
-    Credential, EncryptionMode, HostClient, JoinRequest, JoinResponse, MemberChange, Peer, PeerList,
+    Architecture, Credential, EncryptionMode, HostClient, JoinRequest, JoinResponse, MemberChange,
+    Peer, PeerList,
 };
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
@@ -139,6 +140,13 @@ fn check(host: &Host, token: &Issued, request: &JoinRequest) -> Result<(), ApiEr
     }
     if address == host.config.external_ip {
         return Err(ApiError::conflict("this host issued the token: use it on the new host"));
+    }
+    if request.architecture != Architecture::NATIVE {
+        return Err(ApiError::conflict(format!(
+            "the new host is {}, but the cluster is {}: add only hosts of the cluster's architecture",
+            request.architecture,
+            Architecture::NATIVE
+        )));
     }
     if request.version != host.config.version {
         return Err(ApiError::conflict(format!(

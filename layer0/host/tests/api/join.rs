@@ -4,8 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use host_api::{
-    EncryptionMode, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken, MemberChange,
-    NewJoinToken, Peer,
+    Architecture, EncryptionMode, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken,
+    MemberChange, NewJoinToken, Peer,
 };
 use kit_http::ClientError;
 
@@ -31,7 +31,15 @@ async fn issue(host: &Running, valid_seconds: u64, uses: usize) -> Result<JoinTo
 
 fn request() -> JoinRequest {
     let (id, version) = ("host2".parse().unwrap(), "dev".to_owned());
-    JoinRequest { id, address: NEW, version, dry_run: false, wireguard: None, no_wireguard: None }
+    JoinRequest {
+        id,
+        address: NEW,
+        version,
+        architecture: Architecture::NATIVE,
+        dry_run: false,
+        wireguard: None,
+        no_wireguard: None,
+    }
 }
 
 async fn join(token: &JoinToken, request: &JoinRequest) -> Result<JoinResponse, ClientError> {
@@ -54,7 +62,12 @@ async fn only_a_valid_request_with_a_valid_token_admits_a_host() {
     let host = start(&machine).await;
     let token = issue(&host, 600, 1).await.unwrap();
     let wrong = JoinToken { secret: "0".repeat(32), ..token.clone() };
+    let foreign = match Architecture::NATIVE {
+        Architecture::Amd64 => Architecture::Arm64,
+        Architecture::Arm64 => Architecture::Amd64,
+    };
     for (token, request, expected) in [
+        (&token, JoinRequest { architecture: foreign, ..request() }, "the cluster's architecture"),
         (&wrong, request(), "wrong, expired or revoked"),
         (&token, JoinRequest { address: [192, 0, 2, 9].into(), ..request() }, "without NAT"),
         (&token, JoinRequest { version: "0.0.1".to_owned(), ..request() }, "runs version dev"),

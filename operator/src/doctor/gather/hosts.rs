@@ -82,6 +82,7 @@ pub(super) async fn query(ip: Ipv4Addr, port: u16) -> HostResult {
     let jobs = jobs.iter().map(|job| job_report(job, now)).collect();
     let response = HostResponse {
         version: status.version,
+        architecture: status.architecture,
         draining: status.draining,
         has_layer0_mark,
         tags: status.tags,

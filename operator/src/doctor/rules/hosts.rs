@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use host_api::Architecture;
+
 use super::discovery::{Quorum, quorum};
 use crate::doctor::finding::Finding;
 use crate::doctor::report::{ClusterReport, HostReport, NoResponse};
@@ -17,6 +19,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     all.extend(unknown_to_others(report));
     all.extend(draining(report));
     all.extend(versions(report));
+    all.extend(architectures(report));
     all.extend(two_hosts(report));
     all.extend(credential(report));
     all
@@ -121,6 +124,26 @@ fn versions(report: &ClusterReport) -> Vec<Finding> {
     .why("clusters with mixed versions are not tested")
     .next_on(odd, "flynn-host update --file PACKAGE   # use the newest version");
     vec![finding]
+}
+
+/// Only `flynn-host admit` can add a host of the other architecture, because it does not contact that host.
+fn architectures(report: &ClusterReport) -> Option<Finding> {
+    let names = |architecture: Architecture| -> Vec<String> {
+        let hosts = report.responding().filter(|(_, it)| it.architecture == architecture);
+        hosts.map(|(host, _)| host.name()).collect()
+    };
+    let (amd64, arm64) = (names(Architecture::Amd64), names(Architecture::Arm64));
+    // The less common architecture is probably the wrong one.
+    let odd = if amd64.len() < arm64.len() { amd64.first()? } else { arm64.first()? };
+    let seen = format!(
+        "hosts have different architectures: amd64 on {}; arm64 on {}",
+        amd64.join(", "),
+        arm64.join(", ")
+    );
+    let finding = Finding::warning("architectures-differ", seen)
+        .why("jobs fail on hosts that do not have the cluster's architecture")
+        .next(format!("flynn-host drain {odd}   # then remove that host"));
+    Some(finding)
 }
 
 /// A cluster that was updated from a version without the credential.

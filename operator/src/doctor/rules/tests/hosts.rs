@@ -68,6 +68,17 @@ fn hosts_that_others_do_not_know() {
 }
 
 #[test]
+fn hosts_of_different_architectures() {
+    let arm64 = host_api::Architecture::Arm64;
+    check(
+        3,
+        |report| report.hosts[1].response.as_mut().unwrap().architecture = arm64,
+        "warning architectures-differ flynn-host drain host2   # then remove that host",
+    );
+    check(3, |report| each_host(report, |response| response.architecture = arm64), "");
+}
+
+#[test]
 fn hosts_that_accept_calls_without_the_credential() {
     let expected = "note credential-not-required flynn-host credential require";
     let set = |required| move |response: &mut HostResponse| response.requires_credential = required;
