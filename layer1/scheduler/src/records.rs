@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use controller_api::{
-    ExpandedFormation, Job, JobState, JobUuid, META_APP, META_FORMATION, META_NAME, META_PREFIX,
-    META_RELEASE, META_TYPE, Partition, ProcessType, Strategy, Timestamp,
+    Architecture, ArchitectureMismatch, ExpandedFormation, Job, JobState, JobUuid, META_APP,
+    META_FORMATION, META_NAME, META_PREFIX, META_RELEASE, META_TYPE, Partition, ProcessType,
+    Strategy, Timestamp,
 };
 use host_api::{ActiveJob, JobStatus};
 use kit_ids::{HostId, JobId};
@@ -118,6 +119,7 @@ pub(crate) fn waiting(
     let restarts = match unplaced.reason {
         placement::UnplacedReason::BackingOff { restarts, .. } => i32::try_from(restarts).ok(),
         placement::UnplacedReason::NoHosts
+        | placement::UnplacedReason::Unrunnable(_)
         | placement::UnplacedReason::NoTags(_)
         | placement::UnplacedReason::NoRoom { .. }
         | placement::UnplacedReason::Refused { .. }
@@ -207,6 +209,8 @@ fn planned_process(formation: &ExpandedFormation, name: &str, process: &ProcessT
             .collect(),
         // The snapshot sets this, because it depends on the volumes that exist.
         shared: placement::SharedVolumes::None,
+        unrunnable: ArchitectureMismatch::find(&formation.artifacts, Architecture::NATIVE)
+            .map(|mismatch| mismatch.to_string()),
     }
 }
 

@@ -66,4 +66,7 @@ pub struct DomainStatus {
     /// Why that migration has stopped.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// The CPU architecture of the cluster's hosts; omitted for amd64.
+    #[serde(skip_serializing_if = "crate::architecture::is_default")]
+    pub architecture: crate::Architecture,
 }

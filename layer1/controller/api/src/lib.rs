@@ -13,6 +13,7 @@ mod app;
 mod app_info;
 mod app_setup;
 mod app_status;
+mod architecture;
 mod artifact;
 mod artifact_build;
 mod audit;
@@ -113,6 +114,7 @@ pub use app_setup::{AppSetup, PROJECT_PATH};
 pub use app_status::{
     AppProblem, AppState, AppStatus, AppStatusFilter, AppStatusList, ProblemKind,
 };
+pub use architecture::ArchitectureMismatch;
 pub use artifact::{Artifact, ArtifactType, META_BLOBSTORE, META_SYSTEM_IMAGE};
 pub use artifact_build::{
     ArtifactInput, ArtifactSource, BUILD_CONTEXT_TIMEOUT, BuildContext, BuildQueue,
@@ -264,7 +266,7 @@ pub use host_api::{
     Service, Timestamp,
 };
 pub use kit_artifact::{
-    DEFAULT_ENTRYPOINT, Entrypoint as ImageEntrypoint, ImageManifest, LAYER_TYPE,
+    Architecture, DEFAULT_ENTRYPOINT, Entrypoint as ImageEntrypoint, ImageManifest, LAYER_TYPE,
     Layer as ImageLayer, MANIFEST_TYPE, Platform as ImagePlatform, Rootfs as ImageRootfs,
 };
 pub use kit_http::ClientError;

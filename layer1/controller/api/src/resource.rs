@@ -39,6 +39,9 @@ pub struct ProviderStatus {
     pub description: Option<ProviderDescription>,
     /// How many servers a new database gets on this cluster.
     pub servers: u32,
+    /// Why the engine cannot run on this cluster; omitted if it can.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unavailable: Option<String>,
 }
 
 /// A request to replace a resource's data with that of another resource of the same provider.

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::apps::autoscaling::changes;
-use crate::apps::{fields, formations, protection, releases, sizes};
+use crate::apps::{architecture, fields, formations, protection, releases, sizes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::request::check;
@@ -65,6 +65,9 @@ pub(crate) async fn create(
     plan.refuse_stale(request.preview.as_deref())?;
     let rollback = plan.record(&author);
     let release = plan.prepare(&mut change, &caller, &app, &author).await?;
+    if rollback.is_some() {
+        architecture::check_release(change.tx(), &release).await?;
+    }
     let requested = request.processes.unwrap_or_default();
     let deployment =
         Deployment { rollback, ..start(&mut change, &app, &release, requested).await? };
@@ -100,7 +103,8 @@ pub(crate) async fn start_after(
         formations::check_types(release, &requested)?;
         wanted.processes.extend(requested.clone());
     }
-    let deployment = if runs || wanted.has_jobs_of(release) || command.is_some() {
+    let can_start = architecture::can_start(change.tx(), app, release).await?;
+    let deployment = if can_start && (runs || wanted.has_jobs_of(release) || command.is_some()) {
         crate::apps::hold::refuse_for(change.tx(), app, "deploy").await?;
         formations::deployable(release)?;
         let current = app.release.as_ref().map(|id| id.as_str());
@@ -127,6 +131,9 @@ pub(crate) async fn start_after(
         let (status, id) = (DeploymentStatus::Complete, store::apps::id(app)?);
         releases::make_current(change, app, release).await?;
         desired::store(change, &id, &wanted).await?;
+        if !can_start {
+            Box::pin(architecture::move_counts(change, app, release, &wanted)).await?;
+        }
         let deployment = insert(change, app, release, status, None, false).await?;
         store::alert_channels::enqueue_deployment(change, app, release).await?;
         announce(change, &deployment, status, Op::Create, &EventDetail::default())?;

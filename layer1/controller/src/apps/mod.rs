@@ -1,5 +1,6 @@
 //! Apps: creation, listing and changes; `deletion` deletes them.
 
+pub(crate) mod architecture;
 pub(crate) mod artifacts;
 pub(crate) mod authorize;
 pub(crate) mod autoscaling;

@@ -157,6 +157,8 @@ pub struct Unplaced {
 pub enum UnplacedReason {
     /// No host accepts jobs.
     NoHosts,
+    /// No host can run its image, for this reason.
+    Unrunnable(String),
     /// No host that accepts jobs has these tags.
     NoTags(BTreeMap<String, String>),
     /// No host with the tags has enough memory left.
@@ -219,6 +221,7 @@ impl UnplacedReason {
             | Self::BackingOff { until, .. }
             | Self::AwaitingHost { until, .. } => Some(*until),
             Self::NoHosts
+            | Self::Unrunnable(_)
             | Self::NoTags(_)
             | Self::NoRoom { .. }
             | Self::StillStopping
@@ -232,6 +235,7 @@ impl fmt::Display for UnplacedReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NoHosts => f.write_str("no host is accepting jobs"),
+            Self::Unrunnable(why) => f.write_str(why),
             Self::NoTags(tags) => {
                 let tags: Vec<_> =
                     tags.iter().map(|(key, value)| format!("{key}={value}")).collect();

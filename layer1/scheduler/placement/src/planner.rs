@@ -139,6 +139,12 @@ impl<'a> Planner<'a> {
                     formation: demand.key.clone(),
                     process: demand.name.clone(),
                 });
+            } else if let Some(why) = &demand.process.unrunnable
+                && demand.process.count > 0
+                && of_type.jobs.is_empty()
+            {
+                let reason = UnplacedReason::Unrunnable(why.clone());
+                self.leave_unplaced(demand, demand.process.count as usize, reason);
             } else if demand.process.omni {
                 self.reconcile_omni(demand, &of_type);
             } else {

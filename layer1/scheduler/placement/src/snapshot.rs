@@ -128,6 +128,8 @@ pub struct Process {
     pub volumes: Vec<VolumeNeed>,
     /// Where the volumes are that its jobs share with each other and with other jobs.
     pub shared: SharedVolumes,
+    /// Why no host can run its image, in words for users. No job is started then.
+    pub unrunnable: Option<String>,
 }
 
 /// The shared volumes of a process type, which are all on one host.

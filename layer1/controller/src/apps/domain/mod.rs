@@ -45,6 +45,7 @@ pub(crate) async fn get(controller: Controller, caller: Caller) -> Result<Json<D
         pin: certificate.unwrap_or_default().pin,
         migrating_to,
         error: error.flatten().map(shown),
+        architecture: controller_api::Architecture::NATIVE,
     }))
 }
 

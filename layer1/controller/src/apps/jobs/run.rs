@@ -184,6 +184,7 @@ impl JobSpec {
         if artifacts.is_empty() {
             return Err(Error::field("release.ArtifactIDs", "cannot be empty"));
         }
+        crate::apps::architecture::check_artifacts(&artifacts)?;
         let values = variables::write_only::for_job(&client, &app, &release, &request).await?;
         Ok(Self { app, release, artifacts, request, values })
     }

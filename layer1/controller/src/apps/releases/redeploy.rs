@@ -80,6 +80,7 @@ pub(crate) async fn redeploy(
         Some(kept) => kept.deploy(&mut change, &caller, &app, &author).await?,
         None if current.artifacts.is_empty() => return Err(no_build(&app)),
         None => {
+            crate::apps::architecture::check_release(change.tx(), &current).await?;
             let mut release = kept::copy(&app, current.clone());
             let name = description::build_name(&Release::default(), &current);
             release.description = single_line(&format!("Redeploy {name}"), description::MAX_LENGTH);

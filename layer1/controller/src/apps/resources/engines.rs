@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use axum::extract::Path;
 use controller_api::{
-    App, META_PROVIDER, ProcessCounts, Provider, ProviderStatus, Role, ScaleRequest,
+    App, Architecture, Artifact, META_PROVIDER, ProcessCounts, Provider, ProviderStatus, Role,
+    ScaleRequest,
 };
 use kit_http::{ApiError, ClientError, ErrorCode, Json};
+use kit_pg::GenericClient;
 use tokio::time::Instant;
 
 use super::provisioning::{self, forwarded};
@@ -24,6 +26,8 @@ use crate::store::scale_requests::ScaleOrigin;
 
 /// The process type that serves the provider's API.
 pub(crate) const API_PROCESS: &str = "web";
+/// The provider whose server exists only for amd64.
+const AMD64_ONLY: &str = "mongodb";
 /// With fewer hosts, a database has one server.
 const REPLICATED: u32 = 3;
 /// How long jobs may take to start. Their host may have to fetch the image.
@@ -57,9 +61,40 @@ pub(crate) async fn post_start(
 
 /// The app that serves a provider, if it is one of the platform's engines.
 pub(crate) async fn app_of(controller: &impl Backends, provider: &Provider) -> Result<Option<App>> {
-    let found =
-        store::apps::with_meta(&controller.client().await?, META_PROVIDER, &provider.url).await?;
+    find_app(&controller.client().await?, provider).await
+}
+
+async fn find_app(db: &impl GenericClient, provider: &Provider) -> Result<Option<App>> {
+    let found = store::apps::with_meta(db, META_PROVIDER, &provider.url).await?;
     Ok(found.into_iter().find(App::is_system))
+}
+
+/// Why one of the platform's engines cannot run on this cluster. Its resources exist only as records, which a restore
+/// from another architecture has left.
+pub(crate) async fn unavailable(
+    db: &impl GenericClient,
+    provider: &Provider,
+) -> Result<Option<String>> {
+    if provider.name != AMD64_ONLY {
+        return Ok(None);
+    }
+    let Some(release) = find_app(db, provider).await?.and_then(|app| app.release) else {
+        return Ok(None);
+    };
+    let images = store::artifacts::of_release(db, release.as_str()).await?;
+    let other =
+        images.iter().filter_map(Artifact::architecture).find(|it| *it != Architecture::Amd64);
+    Ok(other.map(|other| {
+        format!(
+            "MongoDB is not available on {other}: deploy a MongoDB image for linux/{other} as an app with a volume, \
+             or use an external server"
+        )
+    }))
+}
+
+/// Fails if the provider's engine is [`unavailable`].
+pub(crate) async fn require_available(db: &impl GenericClient, provider: &Provider) -> Result<()> {
+    unavailable(db, provider).await?.map_or(Ok(()), |reason| Err(Error::invalid(reason)))
 }
 
 /// False for an engine before its first use.
@@ -77,13 +112,20 @@ async fn status(controller: &impl Backends, provider: &Provider) -> Result<Provi
         false => Ok(None),
     };
     let description = description.map_err(|error| forwarded(provider, &error))?;
-    Ok(ProviderStatus { started, description, servers: server_count(controller).await? })
+    let unavailable = unavailable(&controller.client().await?, provider).await?;
+    Ok(ProviderStatus {
+        started,
+        description,
+        servers: server_count(controller).await?,
+        unavailable,
+    })
 }
 
 /// Starts the provider's engine and waits until it is ready. Returns the number of servers for a new database, or
 /// `None` if the provider is not one of the platform's engines.
 pub(crate) async fn start(controller: &impl Backends, provider: &Provider) -> Result<Option<u32>> {
     let Some(app) = app_of(controller, provider).await? else { return Ok(None) };
+    require_available(&controller.client().await?, provider).await?;
     let (client, servers) =
         (provisioning::client(controller, provider).await?, server_count(controller).await?);
     if !is_started(controller, &app).await? {

@@ -72,6 +72,9 @@ pub(crate) async fn queue(
         return Ok(shown(&caller.visible(db).await?, running));
     }
     check(db, caller, app, &provider, &request).await?;
+    if !matches!(request.kind, Detach | Remove) {
+        super::engines::require_available(db, &provider).await?;
+    }
     hold::refuse(db, &format!("change the resources of {}", app.name)).await?;
     let env = releases::current_or_empty(db, app).await?.env;
     check_name(app, &env, &request)?;

@@ -89,6 +89,10 @@ pub(crate) async fn deprovision(
     external_id: &str,
     data: Data,
 ) -> Result<()> {
+    let unavailable = super::engines::unavailable(&controller.client().await?, provider).await?;
+    if unavailable.is_some() {
+        return Ok(());
+    }
     let http = http(controller, provider).await?;
     Ok(remove(http, provider, external_id, data).await.map_err(|error| failed(&error))?)
 }

@@ -145,7 +145,7 @@ fn removed(entry: ResourceEntry) -> ResourceEntry {
     ResourceEntry { error: Some("it was removed during the backup".to_owned()), ..entry }
 }
 
-/// Why an operator's own provider is left out. The platform's engines never are, nor is a provider that an earlier
+/// Why a provider is left out. An engine of the platform that can run here never is, nor is a provider that an earlier
 /// backup included: their failures make a backup incomplete, so that it displaces no complete one.
 async fn refusal(
     controller: &Controller,
@@ -154,7 +154,7 @@ async fn refusal(
     client: &ProviderClient,
 ) -> Result<Option<String>> {
     if engines::app_of(controller, provider).await?.is_some() {
-        return Ok(None);
+        return engines::unavailable(&controller.client().await?, provider).await;
     }
     let ids: Vec<_> = resources.iter().map(|(_, entry)| entry.id.as_str()).collect();
     if store::events::last_backup_of(&controller.client().await?, &ids).await?.is_some() {

@@ -153,9 +153,13 @@ impl Run<'_> {
     pub(super) async fn deprovision(&mut self) -> Step {
         let (provider, resource) = self.prepare_irreversible().await?;
         let is_repeated = self.operation.progress.is_uncertain;
+        let unavailable = engines::unavailable(&self.worker.client().await?, &provider).await?;
         let request =
             provisioning::remove(&self.worker.0.http, &provider, &resource.external_id, Data::Keep);
         self.call(async {
+            if unavailable.is_some() {
+                return Ok(());
+            }
             match request.await {
                 Err(ProviderError::Status { status: StatusCode::NOT_FOUND, .. }) if is_repeated => {
                     Ok(())

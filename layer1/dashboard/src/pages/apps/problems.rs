@@ -243,7 +243,7 @@ async fn explain(page: &AppPage, release: &Release, problem: &AppProblem) -> Pro
                 page.who.cluster_admin.then(|| ("View hosts", "/cluster/hosts".to_owned())),
             );
             plain(
-                "Lower the limits or the number of jobs, or add a matching host. The job then starts by itself.",
+                "If memory or tags are lacking, lower the limits or the number of jobs, or add a matching host. The job then starts by itself.",
                 links,
             )
         }

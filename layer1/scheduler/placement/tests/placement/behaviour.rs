@@ -67,6 +67,16 @@ fn unplaced_jobs_have_a_reason() {
 }
 
 #[test]
+fn jobs_of_another_architecture_stay_unplaced() {
+    for omni in [false, true] {
+        let mut world = World::with_hosts(&["a"]);
+        let unrunnable = Some("built for arm64".to_owned());
+        world.want(&key(1, 1), "web", Process { omni, unrunnable, ..process(2) });
+        assert_eq!(summary(&world.plan()), ["2 web unplaced: built for arm64"]);
+    }
+}
+
+#[test]
 fn new_and_unready_jobs_are_stopped_first() {
     let mut world = World::with_hosts(&["a"]);
     world.want(&key(1, 1), "web", process(1));

@@ -1,0 +1,65 @@
+//! Whether the images of a release run on a cluster's CPU architecture.
+
+use kit_artifact::Architecture;
+
+use crate::{Artifact, META_SYSTEM_IMAGE};
+
+impl Artifact {
+    /// The architecture in the manifest: amd64 if it names no supported one, and `None` without a root file system.
+    pub fn architecture(&self) -> Option<Architecture> {
+        let rootfs = self.manifest.as_ref()?.get("rootfs")?.get(0)?;
+        let name = rootfs["platform"]["architecture"].as_str();
+        Some(name.and_then(|name| name.parse().ok()).unwrap_or_default())
+    }
+}
+
+/// A slug or an image that was built for another architecture than the cluster's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the release is built for {built}, but the cluster runs {cluster}: build the app again with `git push`, \
+     `flynn redeploy --rebuild` or `flynn compose up --pull`, or deploy an image for linux/{cluster}"
+)]
+pub struct ArchitectureMismatch {
+    pub built: Architecture,
+    pub cluster: Architecture,
+}
+
+impl ArchitectureMismatch {
+    /// System images never mismatch: a restore and an import replace them with the cluster's own.
+    pub fn find(artifacts: &[Artifact], cluster: Architecture) -> Option<Self> {
+        artifacts
+            .iter()
+            .filter(|it| it.meta.get(META_SYSTEM_IMAGE).is_none_or(|value| value != "true"))
+            .filter_map(Artifact::architecture)
+            .find(|built| *built != cluster)
+            .map(|built| Self { built, cluster })
+    }
+}
+
+/// Responses omit amd64, which is also what an older controller runs.
+pub(crate) fn is_default(architecture: &Architecture) -> bool {
+    *architecture == Architecture::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn architecture_defaults_to_amd64_and_system_images_always_match() {
+        use Architecture::{Amd64, Arm64};
+        let built = |artifact: &Value, cluster| {
+            let artifact: Artifact = serde_json::from_value(artifact.clone()).unwrap();
+            ArchitectureMismatch::find(&[artifact], cluster).map(|found| found.built)
+        };
+        let mut arm = json!({"manifest": {"rootfs": [{"platform": {"architecture": "arm64"}}]}});
+        assert_eq!((built(&arm, Amd64), built(&arm, Arm64)), (Some(Arm64), None));
+        let old = json!({"manifest": {"rootfs": [{"layers": []}]}});
+        assert_eq!((built(&old, Amd64), built(&old, Arm64)), (None, Some(Amd64)));
+        assert_eq!(built(&json!({}), Arm64), None);
+        arm["meta"] = json!({META_SYSTEM_IMAGE: "true"});
+        assert_eq!(built(&arm, Amd64), None);
+    }
+}
