@@ -1,6 +1,7 @@
 //! Loads a backup's databases into the new cluster with jobs of the PostgreSQL image, and adapts the controller's
 //! records to the new hosts.
 
+mod architecture;
 mod databases;
 mod master_keys;
 pub(super) mod resources;

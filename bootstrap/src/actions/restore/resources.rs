@@ -19,6 +19,8 @@ use crate::backup::{PendingResource, RESTORE_RESOURCES, ResourceRestore, Restore
 /// A resource whose provider is unavailable stays pending for the next run, and does not stop the others.
 pub(in crate::actions) async fn run(context: &mut Context<'_>) -> Result<(), ActionError> {
     let controller = client(context).await?;
+    let warnings = super::architecture::warnings(&controller).await;
+    RestoreProblems::note(context.record, "architecture", warnings)?;
     restore_all(&controller, context).await?;
     super::settings::scale_engines(&controller, context).await
 }
@@ -56,7 +58,22 @@ async fn restore_all(controller: &Client, context: &mut Context<'_>) -> Result<(
                 state.problems.warnings.push(warning);
                 Ok(())
             }
-            Err(error) => Err(error.clone()),
+            Err(error) => {
+                let status = controller.provider_status(&provider).await.ok();
+                match status.and_then(|status| status.unavailable) {
+                    // Another run would fail too.
+                    Some(reason) => {
+                        let entry = &state.pending[at].entry;
+                        let error = format!(
+                            "{entry} was not restored, so keep this backup. {reason}\n  {}",
+                            extraction(entry)
+                        );
+                        state.problems.errors.push(error);
+                        Ok(())
+                    }
+                    None => Err(error.clone()),
+                }
+            }
         };
         match restored {
             Ok(()) => drop(state.pending.remove(at)),

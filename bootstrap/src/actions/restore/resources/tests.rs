@@ -28,6 +28,8 @@ const RESOURCES: [(&str, &str); 5] = [
 #[derive(Default)]
 struct Fake {
     is_slow_available: bool,
+    /// Why the engine `slow` can never start.
+    unavailable: Option<&'static str>,
     /// What the providers were asked to do, and whether with the real password.
     calls: Vec<String>,
 }
@@ -54,6 +56,10 @@ fn routes(base: &str, fake: Shared) -> Router {
             return Err(ApiError::conflict("cannot download the server"));
         }
         Ok(Json(json!({"started": true, "description": {"password_variable": "PWD"}})))
+    };
+    let status = async |State(fake): State<Shared>| {
+        let unavailable = fake.lock().unwrap().unavailable;
+        Json(json!({"unavailable": unavailable}))
     };
     let resources = async || {
         let env = json!({"PWD": "real", "URL": "db://real@host"});
@@ -84,6 +90,7 @@ fn routes(base: &str, fake: Shared) -> Router {
     Router::new()
         .route("/apps", get(async move || Json(apps)))
         .route("/providers/{name}", get(provider))
+        .route("/providers/{name}/status", get(status))
         .route("/providers/{name}/start", post(start))
         .route("/providers/{name}/resources", get(resources))
         .route("/db/{name}/recreate", post(recreate))
@@ -161,4 +168,24 @@ async fn a_failure_blocks_no_other_resource_and_a_second_run_retries_only_failur
          create refused locked, load refused locked, create refused open"
     );
     assert_eq!(RestoreProblems::read(dir.path()).unwrap().errors.len(), 2);
+}
+
+#[tokio::test]
+async fn a_database_whose_engine_lacks_this_architecture_is_reported_with_its_dump() {
+    let (dir, fake, tasks) = (tempfile::tempdir().unwrap(), Shared::default(), Tasks::root("test"));
+    fake.lock().unwrap().unavailable = Some("it is not available on arm64");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let base = format!("http://{}", listener.local_addr().unwrap());
+    kit_http::serve(&tasks, listener, routes(&base, fake)).unwrap();
+    let (controller, options) = (Client::new(&base, "key").unwrap(), Options::new(dir.path()));
+    let (backup, mut entries) = write_backup(&dir.path().join("backup.tar"));
+    entries.truncate(1);
+    let (record, backup) = (&mut Record::open(dir.path()).unwrap(), Some(&backup));
+    record.store(RESTORE_RESOURCES, &ResourceRestore::new(entries)).unwrap();
+    let mut context =
+        Context { step: RESTORE_RESOURCES, hosts: &[], options: &options, record, backup };
+    restore_all(&controller, &mut context).await.unwrap();
+    let errors = ResourceRestore::read(context.record).unwrap().problems.errors;
+    let want = "keep this backup. it is not available on arm64\n  To get its dump";
+    assert!(errors.len() == 1 && errors[0].contains(want), "{errors:?}");
 }
