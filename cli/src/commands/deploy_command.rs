@@ -15,7 +15,7 @@ use super::{build, deploy, run};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::image::{Image, Registry, default_platform};
+use crate::image::{Image, Registry, cluster_platform};
 use crate::rc::Cluster;
 use crate::role;
 
@@ -158,7 +158,7 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
         args.processes.iter().map(|text| process(text)).collect::<Result<_, _>>()?;
     let entrypoint =
         args.entrypoint.as_deref().map(super::process::parse_entrypoint).transpose()?;
-    let platform = args.platform.as_deref().map_or_else(|| Ok(default_platform()), platform)?;
+    let platform = args.platform.as_deref().map(platform).transpose()?;
     let target = context.target()?;
     let (cluster, name) = (target.cluster, target.app?);
     let controller = context.connect(&cluster)?;
@@ -174,6 +174,10 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
         return Err(Error::msg(format!("cannot deploy with --no-web: {name} has web jobs"))
             .hint("stop them with `flynn scale web=0`, deploy, then run `flynn scale worker=1`"));
     }
+    let platform = match platform {
+        Some(given) => given,
+        None => cluster_platform(&controller).await?,
+    };
     let (mut image, place) = Image::find(reference, &platform, context.environment).await?;
     context.stderr(format!("Deploying {reference} from {place}"))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;

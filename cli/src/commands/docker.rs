@@ -3,13 +3,14 @@
 mod upload;
 
 use controller_api::{BuildResult, NewBuildDeployment, Role};
+use kit_oci::Platform;
 use registry_api::META_IMAGE;
 
 use super::{deploy, deploy_command};
 use crate::connection::image_client;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::image::{Engine, Image, default_platform};
+use crate::image::{Engine, Image, cluster_platform};
 use crate::rc::Cluster;
 use crate::role;
 
@@ -62,7 +63,8 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let controller = context.connect(&cluster)?;
     let owner = controller.app(&app).await?;
     role::require(&controller, &app, Role::Deployer, "deploying an image").await?;
-    let mut image = export(name, context)?;
+    let platform = cluster_platform(&controller).await?;
+    let mut image = export(name, &platform, context)?;
     // The original's upload API names no app, so it is only for cluster admins.
     let artifact = if cluster.has_token() {
         deploy_command::push(&cluster, &controller, &owner, &mut image, context).await?
@@ -86,12 +88,12 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
 }
 
 /// Exports the image from Docker or Podman.
-fn export(name: &str, context: &mut Context<'_>) -> Result<Image> {
+fn export(name: &str, platform: &Platform, context: &mut Context<'_>) -> Result<Image> {
     let engines = Engine::installed(context.environment);
     let engine = engines.iter().find(|engine| engine.has(name)).or(engines.first());
     let Some(engine) = engine else { return Err(no_engine()) };
     context.stderr(format!("exporting image with '{} save {name}'", engine.name()))?;
-    engine.save(name)?.into_image(&default_platform())
+    engine.save(name)?.into_image(platform)
 }
 
 fn no_engine() -> Error {

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use controller_api::{
-    App, Artifact, Formation, NewSchedule, ProcessCounts, Release, Route, ScalingPolicy,
+    App, ArchitectureMismatch, Artifact, Formation, NewSchedule, ProcessCounts, Release, Route,
+    ScalingPolicy,
 };
 use kit_http::ErrorCode;
 use kit_ids::ArtifactId;
@@ -14,6 +15,7 @@ use super::{create, deploy};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::image::cluster_architecture;
 
 /// Create an app from an archive of flynn export
 #[derive(Debug, clap::Parser)]
@@ -134,6 +136,7 @@ impl Import {
         };
         let release = &mut imported.value;
         let app = (&self.controller, self.app.name.as_str());
+        let mismatch = self.mismatch(release).await?;
         let count = resources.import(app, release, &self.parts, quiet, context).await?;
         release.artifacts = self.artifacts(release, context).await?;
         self.rename_services(release);
@@ -154,10 +157,28 @@ impl Import {
             let owner = (self.app.name.as_str(), &release);
             archive::volumes::import(&self.controller, owner, &self.parts, context).await?;
         }
-        deploy::first(&self.controller, &self.app.name, &release, &counts, context).await?;
+        let name = &self.app.name;
+        if let Some(mismatch) = mismatch {
+            // The jobs stay pending, and the next build gets their counts and settings.
+            self.controller.set_app_release(name, &release).await?;
+            let formation = Formation { processes: Some(counts), ..Formation::default() };
+            self.controller.put_formation(name, &release, &formation).await?;
+            context.stderr(format!(
+                "warning: {name} has its settings and data, but is not started, because {mismatch}"
+            ))?;
+        } else {
+            deploy::first(&self.controller, name, &release, &counts, context).await?;
+        }
         self.add_schedules(context).await?;
         self.add_scaling_policies(context).await?;
         Ok(count)
+    }
+
+    /// Whether the exported release was built for another architecture than this cluster's.
+    async fn mismatch(&self, release: &Release) -> Result<Option<ArchitectureMismatch>> {
+        let mut used: Vec<Artifact> = self.parts.json(archive::ARTIFACTS)?.unwrap_or_default();
+        used.retain(|it| it.id.as_ref().is_some_and(|id| release.artifacts.contains(id)));
+        Ok(ArchitectureMismatch::find(&used, cluster_architecture(&self.controller).await?))
     }
 
     /// The app works without a policy, so one that this cluster rejects does not fail the import.

@@ -93,7 +93,7 @@ fn header(size: u64) -> tar::Header {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::image::{Archive, default_platform};
+    use crate::image::Archive;
     use flate2::Compression as Level;
     use flate2::write::GzEncoder;
 
@@ -106,13 +106,14 @@ mod tests {
         packed.finish().unwrap();
         let layer = LayerFile::of_gzip(file).unwrap();
         assert_eq!(layer.diff_id, Digest::sha256(b"layer"));
-        let mut config = ImageConfig { platform: default_platform(), ..ImageConfig::default() };
+        let mut config =
+            ImageConfig { platform: kit_oci::Platform::host(), ..ImageConfig::default() };
         config.config.cmd = vec!["/serve".to_owned()];
         config.rootfs.diff_ids = vec![layer.diff_id.clone(); 2];
         let path = dir.path().join("image.tar");
         let layers = [layer.clone(), layer];
         write_archive(&mut File::create(&path).unwrap(), "shop", &config, &layers).unwrap();
-        let image = Archive::open(&path).unwrap().into_image(&default_platform()).unwrap();
+        let image = Archive::open(&path).unwrap().into_image(&config.platform).unwrap();
         assert_eq!(image.config, config);
         assert_eq!(image.manifest.layers[0].digest, layers[0].descriptor.digest);
     }

@@ -21,7 +21,7 @@ use kit_oci::{
 use serde::Deserialize;
 
 use super::login::{self, Login};
-use super::{Blob, Image, LayerFile, MAX_INDEXES, Step, default_platform, follow};
+use super::{Blob, Image, LayerFile, MAX_INDEXES, Step, follow};
 use crate::connection::{image_client, public_trust};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
@@ -140,9 +140,10 @@ impl Registry {
     pub(crate) async fn download(
         &mut self,
         name: &str,
+        platform: &Platform,
         dir: &Path,
     ) -> Result<(ImageConfig, Vec<LayerFile>)> {
-        let (_, manifest) = self.manifest(name, &default_platform()).await?;
+        let (_, manifest) = self.manifest(name, platform).await?;
         let config = self.document(&manifest.config.digest).await?;
         let config = ImageConfig::parse(&config);
         let config = config.map_err(Error::about("cannot use the image"))?;

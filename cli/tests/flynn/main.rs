@@ -6,6 +6,7 @@ mod alerts;
 mod answers;
 mod app_setup;
 mod apps;
+mod architectures;
 mod audit;
 mod backups;
 mod build_cache;

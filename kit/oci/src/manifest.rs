@@ -135,7 +135,10 @@ pub struct Index {
 
 /// An index without an image for the host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the image is not available for {wanted}; available platforms: {}", listed(.offered))]
+#[error(
+    "the image is not available for {wanted}, only for {}: use another image or tag, or build it with `--platform {wanted}`",
+    listed(.offered)
+)]
 pub struct NoPlatform {
     pub wanted: Platform,
     pub offered: Vec<Platform>,
@@ -143,7 +146,7 @@ pub struct NoPlatform {
 
 fn listed(platforms: &[Platform]) -> String {
     let names: Vec<_> = platforms.iter().take(10).map(Platform::to_string).collect();
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+    if names.is_empty() { "unnamed platforms".to_owned() } else { names.join(", ") }
 }
 
 impl Index {
@@ -289,7 +292,8 @@ mod tests {
         assert_eq!(index.choose(&host), Ok(&index.manifests[2]));
         let index = Index::new(["amd64", "unknown", "s390x"].map(image).into());
         let error = index.choose(&host).unwrap_err().to_string();
-        let want = "the image is not available for linux/arm64; available platforms: linux/amd64, linux/s390x";
+        let want = "the image is not available for linux/arm64, only for linux/amd64, linux/s390x: \
+                    use another image or tag, or build it with `--platform linux/arm64`";
         assert_eq!(error, want);
         let nameless = Index::new(vec![Descriptor::from_bytes(OCI_MANIFEST, b"x")]);
         assert!(nameless.choose(&host).is_ok());

@@ -82,7 +82,10 @@ impl Images {
         let config = self.config(&image.config).await?;
         let (platform, host) = (&config.platform, Platform::host());
         if !platform.runs_on(&host) {
-            let text = format!("the image is built for {platform}, but the hosts run {host}");
+            let text = format!(
+                "the image is built for {platform}, but the hosts run {host}: build it with `--platform {host}`, \
+                 or use a multi-platform image"
+            );
             return Err(Error::new(Code::ManifestInvalid, text));
         }
         let tars = &config.rootfs.diff_ids;

@@ -129,8 +129,24 @@ impl Resources {
         quiet: bool,
         context: &mut Context<'_>,
     ) -> Result<usize> {
+        let mut entries = Vec::new();
+        for entry in self.0 {
+            // A provider that fails is reported when the resource is created.
+            let status = controller.provider_status(&entry.provider).await.ok();
+            match status.and_then(|status| status.unavailable) {
+                Some(reason) => context.stderr(format!(
+                    "warning: the {} database is not imported{}. {reason}",
+                    entry.provider,
+                    entry
+                        .dump
+                        .map(|name| format!(", so keep {name} from the archive"))
+                        .unwrap_or_default(),
+                ))?,
+                None => entries.push(entry),
+            }
+        }
         let (exported, mut created) = (release.clone(), Vec::new());
-        for Entry { provider, env: old, dump } in &self.0 {
+        for Entry { provider, env: old, dump } in &entries {
             let resource = provision(controller, app, provider, context).await?;
             match dump.as_ref().map(|name| parts.path(name)) {
                 Some(file) => {
@@ -157,7 +173,7 @@ impl Resources {
             created.push(resource);
         }
         // A default database gets all variables of this cluster's provider.
-        for (Entry { provider, dump, .. }, resource) in self.0.iter().zip(&created) {
+        for (Entry { provider, dump, .. }, resource) in entries.iter().zip(&created) {
             if dump.as_ref().is_none_or(|name| *name == default_dump(provider)) {
                 let (_, added) =
                     variables::for_app(&release.env, provider, resource, None, &created);

@@ -15,7 +15,7 @@ use crate::commands::deploy;
 use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::image::{LayerFile, Registry, default_platform, write_archive};
+use crate::image::{LayerFile, Registry, cluster_platform, write_archive};
 use crate::role;
 
 /// The port of processes that do not specify one.
@@ -49,13 +49,14 @@ pub(super) async fn export(
     let directory =
         tempfile::tempdir().map_err(Error::io("cannot create a temporary directory"))?;
     let mut output = Output::begin(&context.environment.directory.join(file))?;
+    let platform = cluster_platform(&controller).await?;
     let (mut config, layers) = if release.is_slug() {
         let manifests = manifests(&controller, &release).await?;
         let layer = pack(&controller, &app, &release, &directory, context).await?;
-        (slug_config(&manifests, name), vec![layer])
+        (ImageConfig { platform, ..slug_config(&manifests, name) }, vec![layer])
     } else {
         let mut registry = Registry::of_cluster(&cluster, app.clone())?;
-        registry.download(&image_name(&release)?, directory.path()).await?
+        registry.download(&image_name(&release)?, &platform, directory.path()).await?
     };
     configure(&mut config.config, &release, process);
     config.rootfs.diff_ids = layers.iter().map(|layer| layer.diff_id.clone()).collect();
@@ -141,7 +142,6 @@ fn slug_config(manifests: &[ImageManifest], process_type: &str) -> ImageConfig {
     };
     let env = start.env.iter().map(|(key, value)| format!("{key}={value}")).collect();
     ImageConfig {
-        platform: default_platform(),
         config: RunConfig {
             user,
             env,
