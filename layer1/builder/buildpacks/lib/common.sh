@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Shared by the buildpacks: messages, the app's environment and the start of a build. This directory is not a buildpack.
 packs=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+# shellcheck source=architecture.sh
+. "$packs/lib/architecture.sh"
 # shellcheck source=runtimes.sh
 . "$packs/lib/runtimes.sh"
 # shellcheck source=debian.sh

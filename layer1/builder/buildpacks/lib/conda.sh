@@ -3,7 +3,10 @@
 # index. The index is large, so it is fetched only when the other sources have failed, and is not kept in the cache.
 
 micromamba_package=micromamba-2.9.0-0.tar.bz2
-micromamba_sha256=8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd
+declare -gA micromamba_sha256=(
+  [linux-64]=8761c382127e6363bd9e0a2451aa3ef90d071a79133f736e2f759a3bf13040dd
+  [linux-aarch64]=e705ffeed90ce0659eb546e4b1e1028c9eaf0bc9cc854867b19ac5ce0ba5852f
+)
 
 conda_channel() {
   local channel=${CONDA_FORGE_MIRROR:-https://conda.anaconda.org/conda-forge}
@@ -11,10 +14,10 @@ conda_channel() {
 }
 
 run_micromamba() {
-  local home=$TMPDIR/micromamba
+  local home=$TMPDIR/micromamba subdir=${arch_name[conda]}
   if [ ! -x "$home/bin/micromamba" ]; then
     mkdir -p "$home"
-    download_verified "$(conda_channel)/linux-64/$micromamba_package" "$home/package" "$micromamba_sha256" || return
+    download_verified "$(conda_channel)/$subdir/$micromamba_package" "$home/package" "${micromamba_sha256[$subdir]}" || return
     tar -xf "$home/package" -C "$home" bin/micromamba || return
   fi
   HOME=$home MAMBA_ROOT_PREFIX=$home "$home/bin/micromamba" "$1" --no-rc --no-env --root-prefix "$home" \
@@ -50,7 +53,7 @@ conda_install() {
   cd "$into" || return
   # Commands of the dependencies, such as openssl, would hide those of the run image.
   jq -r --arg name "$3" 'select(.name != $name) | .files[] | select(test("^s?bin/"))' conda-meta/*.json | xargs -r -d '\n' rm -f
-  rm -rf conda-meta etc/conda man share/{doc,info,locale,man,gir-1.0} x86_64-conda* "$work" "$TMPDIR"/micromamba/pkgs/*-*
+  rm -rf conda-meta etc/conda man share/{doc,info,locale,man,gir-1.0} "${arch_name[gnu]}"-conda* "$work" "$TMPDIR"/micromamba/pkgs/*-*
   find . \( -xtype l ! -lname '/*' -o -name '*.a' \) -delete
   # Trust the same authorities as the system.
   [ ! -d ssl ] || ln -sfn /etc/ssl/certs/ca-certificates.crt ssl/cert.pem

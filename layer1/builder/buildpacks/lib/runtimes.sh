@@ -93,16 +93,16 @@ provide() {
     choose_runtime "$request"
     [ -n "$chosen" ] || [ "${alternative:-$request}" = "$request" ] || choose_runtime "$alternative"
     if [ -z "$chosen" ] && [ "${#unavailable[@]}" -gt 0 ]; then
-      fail "cannot install $title${request:+ $request}: no reachable source has it (see above)" \
+      fail "cannot install $title${request:+ $request}$(for_architecture): no reachable source has it (see above)" \
         "Push again later, or ask the operator to configure a mirror (docs/operating/mirrors.md)." ${hint:+"To use another version, $hint."}
     fi
-    [ -n "$chosen" ] || fail "$title $request not found${hint:+: $hint}"
+    [ -n "$chosen" ] || fail "$title $request not found$(for_architecture)${hint:+: $hint}"
     if $is_checked; then echo "$chosen" >"$record"; fi
   fi
   place=$FLYNN_RUNTIMES/$name/$chosen version=${chosen%%[-+]*}
   $is_new || echo "Using cached $title $version"
   if [ "${alternative:-$request}" != "$request" ] && [ -z "$("$match" "$request" <<<"$version")" ]; then
-    warn "$title $request is not available: using $version instead"
+    warn "$title $request is not available$(for_architecture): using $version instead"
   fi
   grep -qsxF "$name $chosen" "$FLYNN_RUNTIMES/$kind" || echo "$name $chosen" >>"$FLYNN_RUNTIMES/$kind"
 }
@@ -119,7 +119,7 @@ choose_runtime() {
     read -ra found <"$log.found" || true
     [ "$status" -eq 0 ] || continue
     if [ "${#found[@]}" -eq 0 ]; then
-      [ "$source:$label" != "${sources[0]}" ] || [ "${#sources[@]}" -eq 1 ] || echo "$label has no $title $1"
+      [ "$source:$label" != "${sources[0]}" ] || [ "${#sources[@]}" -eq 1 ] || echo "$label has no $title $1$(for_architecture)"
       continue
     fi
     directory=$(printf '%s' "${found[0]}" | tr -c 'A-Za-z0-9._+-' _)-${source##*_}

@@ -80,7 +80,7 @@ ruby_conda_find() { conda_find ruby newest_of "$1"; }
 ruby_conda_install() {
   conda_install "$@"
   sed -i -E '/CONFIG\["(CC|CXX|CPP|AR|AS|LD|NM|OBJCOPY|OBJDUMP|RANLIB|STRIP|PKG_CONFIG|INSTALL|MKDIR_P|MAKEDIRS)"\]/ {
-    s,"[^" ]*x86_64-conda[a-z0-9_]*-linux-gnu-,",; s,= "/[^" ]*/bin/,= ",; }' "$1"/lib/ruby/*/*/rbconfig.rb
+    s,"[^" ]*-conda[a-z0-9_]*-linux-gnu-,",; s,= "/[^" ]*/bin/,= ",; }' "$1"/lib/ruby/*/*/rbconfig.rb
 }
 
 install_gems() {
@@ -92,8 +92,9 @@ install_gems() {
   export BUNDLE_VERSION=system BUNDLE_SILENCE_ROOT_WARNING=1
   if [ -f Gemfile.lock ]; then
     export BUNDLE_DEPLOYMENT=1
-    # A lock file written on a Mac or on Windows does not list this machine.
-    grep -qE '^  (x86_64-linux|ruby)' Gemfile.lock || BUNDLE_DEPLOYMENT='' BUNDLE_FROZEN='' bundle lock --add-platform x86_64-linux
+    # A lock file written on a Mac, on Windows or on another architecture does not list this machine.
+    grep -qE "^  (${arch_name[rubygems]}|ruby)" Gemfile.lock ||
+      BUNDLE_DEPLOYMENT='' BUNDLE_FROZEN='' bundle lock --add-platform "${arch_name[rubygems]}"
   fi
   if [ -d "$cache/bundle" ] && [ ! -d vendor/bundle ]; then
     mkdir -p vendor

@@ -149,7 +149,7 @@ unpack_php() {
 
 move_libraries() {
   local directory
-  for directory in "$1"{/usr,}/lib{/x86_64-linux-gnu,}; do
+  for directory in "$1"{/usr,}/lib{"/${arch_name[multiarch]}",}; do
     [ ! -d "$directory" ] || find "$directory" -maxdepth 1 -name '*.so*' -exec mv -t "$2" {} +
   done
 }

@@ -80,8 +80,8 @@ choose_python() {
     python_standalone:python-build-standalone python_debian:Debian python_conda:conda-forge
   python=$place/bin/python3 libraries=
   # Only Debian's build cannot find its own libraries and headers.
-  if [ -d "$place/lib/x86_64-linux-gnu" ]; then
-    libraries=$place/lib/x86_64-linux-gnu:$place/lib
+  if [ -d "$place/lib/${arch_name[multiarch]}" ]; then
+    libraries=$place/lib/${arch_name[multiarch]}:$place/lib
     export LD_LIBRARY_PATH=$libraries${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH} CPATH=$place/include${CPATH:+:$CPATH}
   fi
   # Programs that embed Python, such as uWSGI, link against its library.

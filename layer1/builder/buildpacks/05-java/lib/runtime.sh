@@ -84,7 +84,7 @@ provide_java() {
 adoptium_api() { echo "${ADOPTIUM_API_MIRROR:-https://api.adoptium.net}"; }
 
 java_temurin_find() {
-  download_release "$(adoptium_api)/v3/assets/latest/$1/hotspot?architecture=x64&image_type=jdk&os=linux&vendor=eclipse" |
+  download_release "$(adoptium_api)/v3/assets/latest/$1/hotspot?architecture=${arch_name[adoptium]}&image_type=jdk&os=linux&vendor=eclipse" |
     jq -r '.[0] // empty | "\(.version.semver) \(.binary.package.link) \(.binary.package.checksum)"'
 }
 
@@ -105,7 +105,7 @@ java_debian_install() {
   local major=${2%%[!0-9]*} link target
   java_debian_open "$major"
   debian_unpack "$1.debs" "openjdk-$major-"{jdk,jre}-headless
-  mv "$1.debs/usr/lib/jvm/java-$major-openjdk-amd64" "$1"
+  mv "$1.debs/usr/lib/jvm/java-$major-openjdk-${arch_name[debian]}" "$1"
   # Replace the JDK's links into /etc with copies of the files.
   find "$1" -type l -lname '/etc/*' | while read -r link; do
     target=$1.debs$(readlink "$link")
@@ -115,7 +115,7 @@ java_debian_install() {
   # Java needs these for fonts, sound and smart cards, and the run image lacks them.
   debian_open "$stack_suite"
   debian_unpack "$1.libraries" libharfbuzz0b libgraphite2-3 libasound2t64 libpcsclite1
-  cp -a "$1".libraries/usr/lib/x86_64-linux-gnu/*.so.* "$1/lib/"
+  cp -a "$1.libraries/usr/lib/${arch_name[multiarch]}"/*.so.* "$1/lib/"
   finish_jdk "$1"
 }
 

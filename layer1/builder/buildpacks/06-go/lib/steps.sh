@@ -53,12 +53,13 @@ bootstrap_go() {
 }
 
 go_official_find() {
-  bootstrap_go list -m -versions golang.org/toolchain | tr ' ' '\n' | sed -nE 's/^v0\.0\.1-go([0-9.]+)\.linux-amd64$/\1/p' | go_match "$1"
+  bootstrap_go list -m -versions golang.org/toolchain | tr ' ' '\n' |
+    sed -nE 's/^v0\.0\.1-go([0-9.]+)\.'"${arch_name[go]}"'$/\1/p' | go_match "$1"
 }
 
 go_official_install() {
   local log=$1.log
-  if ! GOMODCACHE=$1.modules bootstrap_go mod download "golang.org/toolchain@v0.0.1-go$2.linux-amd64" 2>"$log"; then
+  if ! GOMODCACHE=$1.modules bootstrap_go mod download "golang.org/toolchain@v0.0.1-go$2.${arch_name[go]}" 2>"$log"; then
     if grep -q 'checksum mismatch' "$log"; then checksum_mismatch "Go $2"; fi
     cat "$log" >&2
     return 1

@@ -1,14 +1,14 @@
-"""Reads rustup's file formats.
+"""Reads rustup's file formats. HOST is this machine's target triple.
 
-toolchain.py request FILE                  prints the channel, then the extra components and targets (as rust-std@TARGET)
-toolchain.py release EXTRA... < MANIFEST   prints the version, then PATH=SHA256 of each archive to install
+toolchain.py HOST request FILE                  prints the channel, then the extra components and targets (as rust-std@TARGET)
+toolchain.py HOST release EXTRA... < MANIFEST   prints the version, then PATH=SHA256 of each archive to install
 """
 
 import re
 import sys
 import tomllib
 
-HOST = "x86_64-unknown-linux-gnu"
+HOST = sys.argv[1]
 # Builds have no use for these.
 DEVELOPMENT_TOOLS = {"clippy", "rustfmt", "rust-analyzer", "rust-docs", "rust-analysis", "rls", "miri"}
 
@@ -54,4 +54,4 @@ def release(extras: list[str]) -> list[str]:
     return [version, *archives]
 
 
-print(*(request(sys.argv[2]) if sys.argv[1] == "request" else release(sys.argv[2:])))
+print(*(request(sys.argv[3]) if sys.argv[2] == "request" else release(sys.argv[3:])))

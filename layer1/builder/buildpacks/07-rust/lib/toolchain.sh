@@ -6,7 +6,7 @@ install_rust() {
   directory=$(find_upwards compgen -G 'rust-toolchain*')
   for file in "$directory/rust-toolchain" "$directory/rust-toolchain.toml"; do
     if [ -n "$directory" ] && [ -f "$file" ]; then
-      request=$(python3 -I "$here/lib/toolchain.py" request "$file")
+      request=$(python3 -I "$here/lib/toolchain.py" "${arch_name[rust]}" request "$file")
       break
     fi
   done
@@ -14,7 +14,7 @@ install_rust() {
   provide --match rust_match --key "$extras" --hint 'change the channel in rust-toolchain.toml' tools rust Rust "$channel" \
     "rust_official:$(host_of "$(rust_dist)")" rust_debian:Debian rust_conda:conda-forge
   if [ -d "$place/usr" ]; then
-    export PATH=$place/usr/bin:$PATH LD_LIBRARY_PATH=$place/usr/lib/x86_64-linux-gnu${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}
+    export PATH=$place/usr/bin:$PATH LD_LIBRARY_PATH=$place/usr/lib/${arch_name[multiarch]}${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}
   else
     export PATH=$place/bin:$PATH
   fi
@@ -34,7 +34,7 @@ rust_official_find() {
   [[ $1 != *-* ]] || manifest=${1#*-}/channel-rust-${1%%-*}.toml
   read -ra names <<<"$extras"
   download_release "$(rust_dist)/$manifest" >"$TMPDIR/rust-manifest"
-  found=$(python3 -I "$here/lib/toolchain.py" release "${names[@]}" <"$TMPDIR/rust-manifest")
+  found=$(python3 -I "$here/lib/toolchain.py" "${arch_name[rust]}" release "${names[@]}" <"$TMPDIR/rust-manifest")
   [ -z "$found" ] || echo "${found%% *}${extras:++$(short_hash <<<"$extras")} ${found#* }"
 }
 

@@ -100,7 +100,7 @@ package_of() {
   case $1:$(exact_manager "$1") in
     yarn:[2-9]*) echo @yarnpkg/cli-dist ;;
     yarn:) if has_new_yarn_lock; then echo @yarnpkg/cli-dist; else echo yarn; fi ;;
-    bun:*) echo @oven/bun-linux-x64 ;;
+    bun:*) echo "@oven/bun-${arch_name[bun]}" ;;
     *) echo "$1" ;;
   esac
 }
