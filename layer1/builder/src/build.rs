@@ -3,10 +3,12 @@
 use std::io::Read;
 use std::path::Path;
 
+use kit_artifact::Architecture;
 use kit_units::format_iec_size;
 use slug::{Procfile, RuntimeRequest, SlugInfo};
 
 use crate::agent;
+use crate::architecture;
 use crate::buildpack::check_status;
 use crate::cache;
 use crate::config::{Config, User};
@@ -200,6 +202,7 @@ async fn store_layers(
     let runtimes = runtime::pack(build, &known).await?;
     runtimes.record(build, &runtime::Reusable::default())?;
     warn_missing_libraries(build, &runtimes).await?;
+    warn_amd64_executable(build).await?;
     build.stage.set("packing the slug");
     let app = pack_app(build).await?;
     build.output.title("Uploading the build");
@@ -245,6 +248,23 @@ async fn warn_missing_libraries(
         build.output.warning(&format!(
             "{} needs {library}, which is missing at run time: add the Debian package that provides it to a file named Aptfile",
             path.display()
+        ));
+    }
+    Ok(())
+}
+
+/// A custom buildpack may install an executable without running it, so that only the app's jobs would fail.
+async fn warn_amd64_executable(build: &Build<'_>) -> Result<(), BuildError> {
+    let cluster = Architecture::NATIVE;
+    if cluster == Architecture::Amd64 {
+        return Ok(());
+    }
+    let app = build.layout.app.join(".");
+    let found = blocking(move || Ok(architecture::find_amd64_executable(&app))).await?;
+    if let Some(path) = found {
+        build.output.warning(&format!(
+            "{} is for amd64 and cannot run on this cluster: replace it, or the buildpack that installs it, by one for {cluster}",
+            source::relative_to_app(build.layout, &path).display()
         ));
     }
     Ok(())

@@ -1,7 +1,9 @@
 //! Turns a build's error and output into the cause that gitreceive passes on.
 
 use controller_api::{Failure, FailureKind, PROJECT_PATH};
+use kit_artifact::Architecture;
 
+use crate::architecture;
 use crate::contents::Contents;
 use crate::error::BuildError;
 use crate::memory;
@@ -106,5 +108,6 @@ fn from_output(error: &BuildError, transcript: &Transcript) -> Failure {
         (None, Some(line)) => (format!("{error} after printing: {}", line.trim()), message),
         (None, None) => (format!("{error}, without any output"), message),
     };
+    let hint = architecture::hint(Architecture::NATIVE, &transcript.tail).unwrap_or(hint);
     Failure::new(FailureKind::BuildError, summary, hint)
 }

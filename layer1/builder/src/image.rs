@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use kit_artifact::{
-    Artifact, BLOBSTORE_META, DEFAULT_ENTRYPOINT, Entrypoint, ImageManifest, Layer, ManifestError,
-    Platform, Rootfs, STATIC_TYPES_META,
+    Architecture, Artifact, BLOBSTORE_META, DEFAULT_ENTRYPOINT, Entrypoint, ImageManifest, Layer,
+    ManifestError, Platform, Rootfs, STATIC_TYPES_META,
 };
 use kit_ids::ArtifactId;
 use slug::SlugInfo;
@@ -35,7 +35,7 @@ impl Image {
         tools: &[Layer],
     ) -> Result<Self, ManifestError> {
         let has_runtimes = layers.len() > 1 || !tools.is_empty();
-        let rootfs = Rootfs { platform: Some(Platform::amd64_linux()), layers };
+        let rootfs = Rootfs { platform: Some(Platform::linux(Architecture::NATIVE)), layers };
         let manifest = ImageManifest {
             entrypoints: BTreeMap::from([(DEFAULT_ENTRYPOINT.to_owned(), entrypoint())]),
             meta: BTreeMap::from([(SLUG_META.to_owned(), slug.to_string())]),
@@ -96,8 +96,9 @@ mod tests {
         let procfile = slug::Procfile::parse("web: /runner/static\nworker: work\n");
         let info = SlugInfo::new(Some(procfile), slug::Release::default());
         let image = Image::new(&slug, "http://b", vec![layer], &info, &[]).unwrap();
+        let architecture = Architecture::NATIVE;
         let want = format!(
-            r#"{{"_type":"application/vnd.flynn.image.manifest.v1+json","entrypoints":{{"_default":{{"args":["/runner/init","bash"],"cwd":"/app","env":{{"HOME":"/app","PATH":"{PATH}","TERM":"xterm"}},"gid":5000,"uid":5000}}}},"meta":{{"slugbuilder.slug":"{slug}"}},"rootfs":[{{"layers":[{{"hashes":{{"sha512_256":"{id}"}},"id":"{id}","length":5,"type":"application/vnd.flynn.image.squashfs.v1"}}],"platform":{{"architecture":"amd64","os":"linux"}}}}]}}"#
+            r#"{{"_type":"application/vnd.flynn.image.manifest.v1+json","entrypoints":{{"_default":{{"args":["/runner/init","bash"],"cwd":"/app","env":{{"HOME":"/app","PATH":"{PATH}","TERM":"xterm"}},"gid":5000,"uid":5000}}}},"meta":{{"slugbuilder.slug":"{slug}"}},"rootfs":[{{"layers":[{{"hashes":{{"sha512_256":"{id}"}},"id":"{id}","length":5,"type":"application/vnd.flynn.image.squashfs.v1"}}],"platform":{{"architecture":"{architecture}","os":"linux"}}}}]}}"#
         );
         assert_eq!(String::from_utf8(image.manifest.clone()).unwrap(), want);
         let wire = serde_json::to_value(&image.artifact).unwrap();

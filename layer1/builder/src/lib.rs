@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod agent;
+mod architecture;
 mod archive;
 mod build;
 mod buildpack;

@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use controller_api::Failure;
+use kit_artifact::Architecture;
 
 use crate::error::BuildError;
 use crate::transcript::Transcript;
@@ -80,9 +81,13 @@ impl Output {
 
     /// Prints a build's error, after its cause as data for gitreceive.
     pub fn error(&self, error: &BuildError) {
-        let report = self.failure(error).to_report();
-        write(&self.err, report.as_bytes());
+        let failure = self.failure(error);
+        let hint = crate::architecture::hint(Architecture::NATIVE, &failure.lines);
+        write(&self.err, failure.to_report().as_bytes());
         self.warning(&error.report());
+        if let Some(hint) = hint {
+            self.warning(&format!("hint: {hint}"));
+        }
     }
 
     /// Forwards a tool's stderr unchanged.

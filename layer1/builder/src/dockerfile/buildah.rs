@@ -6,12 +6,14 @@ use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use kit_artifact::Architecture;
 use rustix::process::{Resource, getrlimit};
 
 use super::hints::WithHints;
 use super::logins::Logins;
 use super::redaction::Redaction;
 use super::{Dockerfile, Recipe, operator};
+use crate::architecture;
 use crate::buildpack::check_status;
 use crate::context::{Build, blocking};
 use crate::environment::{self, Variables};
@@ -143,6 +145,9 @@ impl<'a> Buildah<'a> {
             }
             let hint = match last.contains("x509: ") {
                 true => "To trust a private CA, a cluster admin sets BUILD_CA_BUNDLE".to_owned(),
+                false if architecture::is_missing_image(&last) => {
+                    format!("Use an image that is published for linux/{}", Architecture::NATIVE)
+                }
                 false => {
                     format!(
                         "Check its name; for a private registry, set {}",
