@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use controller_api::Client;
 use discoverd_api::{DiscoverdError, DiscoverdResolver, Servers};
+use kit_artifact::Architecture;
 use kit_auth::Keys;
 use kit_http::ClientError;
 use kit_ids::{ArtifactId, ReleaseId};
@@ -27,7 +28,7 @@ const BUILD_TIMEOUT: &str = "BUILD_TIMEOUT";
 /// The image that Dockerfiles are built in.
 const DOCKERBUILDER: &str = "DOCKERBUILDER_IMAGE_ID";
 const NO_BUILD_PACKAGE: &str = "this cluster cannot build apps without the package flynn-build. To install it, run \
-     on a host: flynn-host update --file flynn-build_VERSION_amd64.deb";
+     on a host: flynn-host update --file";
 /// How long calls of the controller are repeated while it says that this may help.
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
@@ -142,7 +143,10 @@ impl Settings {
 
     pub(crate) fn image(&self, variable: &str) -> Result<ArtifactId, String> {
         let id = self.get(variable).ok_or_else(|| match variable {
-            DOCKERBUILDER | "SLUGBUILDER_18_IMAGE_ID" => NO_BUILD_PACKAGE.to_owned(),
+            DOCKERBUILDER | "SLUGBUILDER_18_IMAGE_ID" => {
+                let file = Architecture::NATIVE.package_file("flynn-build", "VERSION");
+                format!("{NO_BUILD_PACKAGE} {file}")
+            }
             _ => format!("{variable} is not set"),
         })?;
         id.parse().map_err(|_| format!("invalid {variable} {id:?}: expected an artifact ID"))

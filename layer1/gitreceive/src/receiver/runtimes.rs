@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use controller_api::Artifact;
 use futures_util::stream;
-use kit_artifact::{BLOBSTORE_META, ImageManifest, Layer, Platform, Rootfs};
+use kit_artifact::{Architecture, BLOBSTORE_META, ImageManifest, Layer, Platform, Rootfs};
 use kit_diagnostics::with_causes;
 use kit_http::ClientError;
 use kit_ids::{AppId, ArtifactId};
@@ -93,6 +93,10 @@ async fn find_mounts(
     {
         return Ok(Mounts::default());
     }
+    // After a restore on another architecture, the slug's runtimes cannot run.
+    if slug.architecture().unwrap_or_default() != Architecture::NATIVE {
+        return Ok(Mounts::default());
+    }
     let (store, mut tools) = (context.settings.anonymous_blobstore()?, Vec::new());
     for layer in tools_of(&slug) {
         // No slug references these, so they may have been deleted, and the controller has not checked their owner.
@@ -126,7 +130,7 @@ async fn create(
     layers: Vec<Layer>,
     goes_with_slugs: bool,
 ) -> Result<Option<ArtifactId>, ClientError> {
-    let rootfs = vec![Rootfs { platform: Some(Platform::amd64_linux()), layers }];
+    let rootfs = vec![Rootfs { platform: Some(Platform::linux(Architecture::NATIVE)), layers }];
     let manifest = ImageManifest { rootfs, ..ImageManifest::default() };
     let Ok((text, id)) = manifest.canonical() else { return Ok(None) };
     let (store, path) = (context.settings.blobstore_url(), format!("{MANIFESTS}{id}.json"));

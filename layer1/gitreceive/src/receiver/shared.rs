@@ -10,7 +10,7 @@ use bytes::Bytes;
 use controller_api::NewJob;
 use futures_util::stream;
 use host_api::frame::ClientFrame;
-use kit_artifact::Layer;
+use kit_artifact::{Architecture, Layer};
 use kit_clock::{Clock as _, SystemClock};
 use kit_diagnostics::with_causes;
 use kit_ids::{AppId, ArtifactId};
@@ -58,6 +58,9 @@ struct Entry {
     request: RuntimeRequest,
     /// A digest of the build image's ID and the operator's build settings.
     settings: String,
+    /// The index is part of backups, which can be restored on another architecture.
+    #[serde(default)]
+    architecture: Architecture,
     /// Seconds since the epoch.
     checked_at: u64,
     runtimes: Vec<Runtime>,
@@ -65,7 +68,9 @@ struct Entry {
 
 impl Entry {
     fn has_key_of(&self, other: &Self) -> bool {
-        self.request == other.request && self.settings == other.settings
+        self.request == other.request
+            && self.settings == other.settings
+            && self.architecture == other.architecture
     }
 }
 
@@ -133,7 +138,13 @@ async fn find_or_install(
     let env: BTreeMap<_, _> = context.settings.build_env().collect();
     let settings = hex::encode(Sha256::digest(format!("{image} {env:?}")));
     let now = SystemClock::start().wall().since_epoch().as_secs();
-    let mut entry = Entry { request, settings, checked_at: now, runtimes: Vec::new() };
+    let mut entry = Entry {
+        request,
+        settings,
+        architecture: Architecture::NATIVE,
+        checked_at: now,
+        runtimes: Vec::new(),
+    };
     let (_, index) = read_index(blobs).await?;
     if let Some(found) = index.into_iter().find(|found| found.has_key_of(&entry))
         && are_stored(blobs, &found.runtimes).await?
@@ -217,4 +228,17 @@ async fn add_to_index(blobs: &Blobs, entry: &Entry) -> Result<(), ReceiveError> 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_without_an_architecture_is_only_for_amd64() {
+        let text = r#"{"request": {"language": "node", "version": ""}, "settings": "a", "checked_at": 1, "runtimes": []}"#;
+        let old: Entry = serde_json::from_str(text).unwrap();
+        assert!(old.has_key_of(&Entry { architecture: Architecture::Amd64, ..old.clone() }));
+        assert!(!old.has_key_of(&Entry { architecture: Architecture::Arm64, ..old.clone() }));
+    }
 }
