@@ -66,9 +66,6 @@ const PARSERS: [&str; 1] = ["slug"];
 /// Clients that are built on an `api` crate, and are shared like it.
 const CLIENTS: [&str; 1] = ["compose-client"];
 
-/// What everything is built for (`.cargo/config.toml`).
-const PLATFORM: &str = "x86_64-unknown-linux-gnu";
-
 #[derive(Debug, Deserialize)]
 struct Metadata {
     packages: Vec<Package>,
@@ -99,7 +96,7 @@ pub fn run(root: &Path) -> anyhow::Result<ExitCode> {
         "--offline",
         // What other platforms would need was never downloaded.
         "--filter-platform",
-        PLATFORM,
+        &format!("{}-unknown-linux-gnu", kit_artifact::Architecture::NATIVE.machine()),
         "--manifest-path",
         &root.join("Cargo.toml").to_string_lossy(),
     ])?;

@@ -5,6 +5,8 @@
 //! contains the programs to run. A systemd unit runs one after the other, their output goes to the serial console,
 //! and the machine powers off. It is emulated (TCG) and takes about 6 s to boot.
 
+mod arm64;
+
 use std::fmt::Write as _;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
@@ -12,6 +14,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
+use kit_artifact::Architecture;
 use sha2::{Digest as _, Sha256};
 
 use crate::command;
@@ -20,13 +23,15 @@ const PACKAGES: &str = "linux-image-cloud-amd64,systemd-sysv,udev,e2fsprogs,squa
                         erofs-utils,iproute2,nftables,procps,kmod,util-linux,mount,wireguard-tools";
 /// Increased when the guest is made in another way.
 const RECIPE: u32 = 2;
-const LIMIT: Duration = Duration::from_secs(900);
 const BEGIN: &str = "flynn-guest: begin ";
 const END: &str = "flynn-guest: end ";
 
 /// What a guest runs.
 #[derive(Debug)]
 pub struct Load {
+    pub architecture: Architecture,
+    /// The guest is killed after this time.
+    pub timeout: Duration,
     /// Directory of built programs.
     pub bin: PathBuf,
     /// Files of that directory that the programs expect beside them.
@@ -39,18 +44,21 @@ pub struct Load {
 
 /// Starts the guest and runs the programs in it; fails when one of them does.
 pub fn run(cache: &Path, load: &Load) -> anyhow::Result<ExitCode> {
-    let disk = disk(cache)?;
+    let disk = disk(cache, load.architecture)?;
     let scratch = cache.join(format!("guest-run-{}", std::process::id()));
     std::fs::create_dir_all(&scratch)?;
-    let result =
-        payload(&scratch, load).and_then(|payload| boot(&disk, &payload, load.programs.len()));
+    let result = payload(&scratch, load).and_then(|payload| boot(&disk, &payload, load));
     drop(std::fs::remove_dir_all(&scratch));
     result
 }
 
 /// Makes the guest's disk unless it is cached.
-pub fn disk(cache: &Path) -> anyhow::Result<PathBuf> {
-    let key = hex::encode(Sha256::digest(format!("{RECIPE} {PACKAGES} {UNIT}").as_bytes()));
+pub fn disk(cache: &Path, architecture: Architecture) -> anyhow::Result<PathBuf> {
+    let recipe = match architecture {
+        Architecture::Amd64 => format!("{RECIPE} {PACKAGES} {UNIT}"),
+        Architecture::Arm64 => format!("{RECIPE} {} {}", arm64::PACKAGES, arm64::INIT),
+    };
+    let key = hex::encode(Sha256::digest(recipe.as_bytes()));
     let dir = cache.join("guest").join(&key[..16]);
     if dir.join("complete").exists() {
         return Ok(dir);
@@ -58,7 +66,7 @@ pub fn disk(cache: &Path) -> anyhow::Result<PathBuf> {
     let staged = cache.join("guest").join(format!("part-{}", std::process::id()));
     drop(std::fs::remove_dir_all(&staged));
     std::fs::create_dir_all(&staged)?;
-    make_disk(&staged)?;
+    make_disk(&staged, architecture)?;
     std::fs::write(staged.join("complete"), "")?;
     drop(std::fs::remove_dir_all(&dir));
     std::fs::rename(&staged, &dir)?;
@@ -72,8 +80,7 @@ Environment=TMPDIR=/var/tmp FLYNN_GUEST=1 RUST_BACKTRACE=0\nExecStart=/bin/sh /p
 ExecStopPost=/bin/systemctl poweroff --force\nDelegate=yes\n\
 [Install]\nWantedBy=multi-user.target\n";
 
-fn make_disk(staged: &Path) -> anyhow::Result<()> {
-    let root = staged.join("root");
+fn make_amd64_root(root: &Path) -> anyhow::Result<()> {
     command::run(&[
         "mmdebstrap",
         "--variant=minbase",
@@ -94,13 +101,25 @@ fn make_disk(staged: &Path) -> anyhow::Result<()> {
         root.join("etc/fstab"),
         "/dev/vda / ext4 defaults 0 1\n/dev/vdb /payload ext4 ro 0 0\n",
     )?;
-    std::fs::write(root.join("etc/hostname"), "guest\n")?;
-    std::fs::write(root.join("etc/hosts"), "127.0.0.1 localhost guest\n")?;
     let wants = root.join("etc/systemd/system/multi-user.target.wants");
     std::fs::create_dir_all(&wants)?;
     let link = wants.join("flynn-guest.service");
-    std::os::unix::fs::symlink("/etc/systemd/system/flynn-guest.service", link)?;
-    for (prefix, name) in [("vmlinuz-", "kernel"), ("initrd.img-", "initrd")] {
+    Ok(std::os::unix::fs::symlink("/etc/systemd/system/flynn-guest.service", link)?)
+}
+
+fn make_disk(staged: &Path, architecture: Architecture) -> anyhow::Result<()> {
+    let root = staged.join("root");
+    let mut boot_files = vec![("vmlinuz-", "kernel")];
+    match architecture {
+        Architecture::Amd64 => {
+            make_amd64_root(&root)?;
+            boot_files.push(("initrd.img-", "initrd"));
+        }
+        Architecture::Arm64 => arm64::make_root(&root)?,
+    }
+    std::fs::write(root.join("etc/hostname"), "guest\n")?;
+    std::fs::write(root.join("etc/hosts"), "127.0.0.1 localhost guest\n")?;
+    for (prefix, name) in boot_files {
         let boot = std::fs::read_dir(root.join("boot"))?.flatten().map(|entry| entry.path());
         let found = boot.into_iter().find(|path| {
             path.file_name().is_some_and(|file| file.to_string_lossy().starts_with(prefix))
@@ -149,9 +168,23 @@ fn payload(scratch: &Path, load: &Load) -> anyhow::Result<PathBuf> {
     Ok(image)
 }
 
-fn boot(disk: &Path, payload: &Path, programs: usize) -> anyhow::Result<ExitCode> {
-    let mut guest = Command::new("qemu-system-x86_64")
-        .args(["-accel", "tcg", "-cpu", "max", "-smp", "2", "-m", "1024", "-nographic"])
+fn boot(disk: &Path, payload: &Path, load: &Load) -> anyhow::Result<ExitCode> {
+    let program = format!("qemu-system-{}", load.architecture.machine());
+    let mut qemu = Command::new(&program);
+    let (interface, root) = match load.architecture {
+        Architecture::Amd64 => {
+            qemu.args(["-cpu", "max", "-initrd"]).arg(disk.join("initrd"));
+            ("virtio", "root=/dev/vda rw console=ttyS0")
+        }
+        Architecture::Arm64 => {
+            // With `max`, qemu would emulate pointer authentication, which is slow.
+            qemu.args(["-machine", "virt", "-cpu", "cortex-a72"]);
+            qemu.args(["-device", "nvme,drive=root,serial=root"]);
+            ("none,id=root", "root=/dev/nvme0n1 rootwait rw init=/init console=ttyAMA0")
+        }
+    };
+    let mut guest = qemu
+        .args(["-accel", "tcg", "-smp", "2", "-m", "1024", "-nographic"])
         .args([
             "-no-reboot",
             "-nic",
@@ -163,22 +196,23 @@ fn boot(disk: &Path, payload: &Path, programs: usize) -> anyhow::Result<ExitCode
             "-display",
             "none",
         ])
-        .args(["-append", "root=/dev/vda rw console=ttyS0 quiet panic=1 systemd.show_status=0"])
+        .args(["-append", &format!("{root} quiet panic=1 systemd.show_status=0")])
         .arg("-kernel")
         .arg(disk.join("kernel"))
-        .arg("-initrd")
-        .arg(disk.join("initrd"))
         .arg("-drive")
-        .arg(format!("file={},if=virtio,format=raw,snapshot=on", disk.join("disk.img").display()))
+        .arg(format!(
+            "file={},if={interface},format=raw,snapshot=on",
+            disk.join("disk.img").display()
+        ))
         .arg("-drive")
         .arg(format!("file={},if=virtio,format=raw,readonly=on", payload.display()))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
-        .context("cannot start qemu-system-x86_64")?;
+        .with_context(|| format!("cannot start {program}"))?;
     let console = guest.stdout.take().context("its output was asked for")?;
-    let killer = watchdog(guest.id());
-    let ended = follow(BufReader::new(console), programs);
+    let killer = watchdog(guest.id(), load.timeout);
+    let ended = follow(BufReader::new(console), load.programs.len());
     drop(guest.kill());
     drop(guest.wait());
     drop(killer);
@@ -186,11 +220,11 @@ fn boot(disk: &Path, payload: &Path, programs: usize) -> anyhow::Result<ExitCode
 }
 
 /// Ends the guest when it takes too long, unless the sender is dropped before.
-fn watchdog(pid: u32) -> std::sync::mpsc::SyncSender<()> {
+fn watchdog(pid: u32, timeout: Duration) -> std::sync::mpsc::SyncSender<()> {
     let (sender, receiver) = std::sync::mpsc::sync_channel::<()>(1);
     std::thread::spawn(move || {
         let started = Instant::now();
-        let is_cancelled = receiver.recv_timeout(LIMIT).is_err() && started.elapsed() < LIMIT;
+        let is_cancelled = receiver.recv_timeout(timeout).is_err() && started.elapsed() < timeout;
         if let (false, Ok(pid)) = (is_cancelled, i32::try_from(pid)) {
             // SAFETY: kill takes numbers only; the process is our child and not yet waited for.
             unsafe { libc::kill(pid, libc::SIGKILL) };

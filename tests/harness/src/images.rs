@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use kit_artifact::Architecture;
 use kit_squashfs::Times;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -117,6 +118,9 @@ pub struct Selection {
     /// Trust only public certificate authorities, not those added to this machine: for images that others run
     #[arg(long)]
     pub public_roots: bool,
+    /// The architecture of the images; another than this machine's needs script/emulate-arm64 and a separate cache
+    #[arg(long, default_value_t = Architecture::NATIVE)]
+    pub architecture: Architecture,
     /// Only these images
     pub names: Vec<String>,
 }
@@ -146,11 +150,11 @@ pub fn build(
 ) -> anyhow::Result<()> {
     for (name, definition) in selected(selection)? {
         let mut layers = Vec::new();
-        layers.extend(base_layer(cache, &definition)?);
+        layers.extend(base_layer(cache, &definition, selection.architecture)?);
         layers.extend(binary_layer(cache, bin, &definition, selection)?);
         if definition.clients {
             layers.push(staged_layer(cache, |staged| {
-                clients::stage(bin, other_clients, staged)?;
+                clients::stage(bin, selection.architecture, other_clients, staged)?;
                 copy_tree(Path::new("docs"), &staged.join("usr/share/flynn/manual"))
                     .context("cannot copy docs")
             })?);
@@ -167,7 +171,7 @@ pub fn build(
 /// Makes only the Debian layers.
 pub fn build_bases(cache: &Path, selection: &Selection) -> anyhow::Result<()> {
     for (_, definition) in selected(selection)? {
-        base_layer(cache, &definition)?;
+        base_layer(cache, &definition, selection.architecture)?;
     }
     Ok(())
 }
@@ -211,15 +215,33 @@ fn definitions() -> anyhow::Result<Vec<(String, Definition)>> {
     Ok(found)
 }
 
-fn base_layer(cache: &Path, definition: &Definition) -> anyhow::Result<Option<PathBuf>> {
+fn base_layer_name(
+    suite: &str,
+    sources: &[String],
+    packages: &[String],
+    architecture: Architecture,
+) -> String {
+    let key = format!("{RECIPE} {sources:?} {packages:?} {EXCLUDED:?}");
+    let key = match architecture {
+        Architecture::Amd64 => key,
+        Architecture::Arm64 => format!("{key} {architecture}"),
+    };
+    let digest = hex::encode(Sha256::digest(key.as_bytes()));
+    format!("debian-{suite}-{}.squashfs", &digest[..16])
+}
+
+fn base_layer(
+    cache: &Path,
+    definition: &Definition,
+    architecture: Architecture,
+) -> anyhow::Result<Option<PathBuf>> {
     let Some(suite) = &definition.suite else { return Ok(None) };
     let sources = Mirrors::of_this_machine().sources(suite);
-    let key = format!("{RECIPE} {sources:?} {:?} {EXCLUDED:?}", definition.packages);
-    let digest = hex::encode(Sha256::digest(key.as_bytes()));
-    let path = cache.join("layers").join(format!("debian-{suite}-{}.squashfs", &digest[..16]));
+    let name = base_layer_name(suite, &sources, &definition.packages, architecture);
+    let path = cache.join("layers").join(name);
     if !is_current(&path) {
         let started = Instant::now();
-        match make_base(suite, &sources, &definition.packages, &path) {
+        match make_base(suite, &sources, &definition.packages, architecture, &path) {
             Ok(()) => say(&format!("{}: {} s", path.display(), started.elapsed().as_secs())),
             // A platform must be able to restart while the mirror is unavailable.
             Err(error) if path.exists() => {
@@ -242,6 +264,7 @@ fn make_base(
     suite: &str,
     sources: &[String],
     packages: &[String],
+    architecture: Architecture,
     path: &Path,
 ) -> anyhow::Result<()> {
     let directory = path.parent().context("a layer has a directory")?;
@@ -249,6 +272,10 @@ fn make_base(
     let part = path.with_extension(format!("part-{}", std::process::id()));
     let mut bootstrap = Command::new("mmdebstrap");
     bootstrap.args(["--variant=minbase", "--mode=root", "--format=tar", "--quiet"]);
+    if architecture != Architecture::NATIVE {
+        // The check needs arch-test, and accepts only an emulator that is installed on the machine.
+        bootstrap.arg(format!("--architectures={architecture}")).arg("--skip=check/qemu");
+    }
     bootstrap.arg(format!("--include={}", packages.join(",")));
     bootstrap.args(["--aptopt=Apt::Install-Recommends \"false\""]);
     for excluded in EXCLUDED {
@@ -284,7 +311,7 @@ fn binary_layer(
     }
     let layer = staged_layer(cache, |staged| {
         stage_ca_bundle(definition, selection, staged)?;
-        stage_files(cache, bin, definition, staged)
+        stage_files(cache, bin, definition, selection.architecture, staged)
     });
     layer.map(Some)
 }
@@ -305,6 +332,7 @@ fn stage_files(
     cache: &Path,
     bin: &Path,
     definition: &Definition,
+    architecture: Architecture,
     staged: &Path,
 ) -> anyhow::Result<()> {
     stage_programs(bin, definition, staged)?;
@@ -320,16 +348,20 @@ fn stage_files(
     }
     for copied in &definition.copies {
         let to = inside(staged, &copied.path)?;
-        std::fs::write(&to, file_of_image(cache, copied)?)?;
+        std::fs::write(&to, file_of_image(cache, copied, architecture)?)?;
     }
     Ok(())
 }
 
-fn file_of_image(cache: &Path, copied: &Copied) -> anyhow::Result<Vec<u8>> {
+fn file_of_image(
+    cache: &Path,
+    copied: &Copied,
+    architecture: Architecture,
+) -> anyhow::Result<Vec<u8>> {
     let Copied { image, file, .. } = copied;
     let definition = definitions()?.into_iter().find(|(name, _)| name == image);
     let (_, definition) = definition.with_context(|| format!("there is no image {image:?}"))?;
-    let layer = base_layer(cache, &definition)?;
+    let layer = base_layer(cache, &definition, architecture)?;
     let layer = layer.with_context(|| format!("the image {image} has no Debian layer"))?;
     let output = Command::new("unsquashfs")
         .arg("-cat")
@@ -461,6 +493,12 @@ mod tests {
         );
         let read = |path| std::fs::read_to_string(at(path)).unwrap();
         assert_eq!([read("etc/hostname"), read("etc/resolv.conf")], ["localhost\n", ""]);
+    }
+
+    #[test]
+    fn each_architecture_has_its_own_debian_layer() {
+        let name = |architecture| base_layer_name("trixie", &[], &[], architecture);
+        assert_ne!(name(Architecture::Amd64), name(Architecture::Arm64));
     }
 
     #[test]

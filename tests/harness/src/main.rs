@@ -3,9 +3,11 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 use harness::{checks, cluster, guest, hosts, images, sandbox, sweep};
+use kit_artifact::Architecture;
 
 #[derive(Debug, Parser)]
 #[command(name = "flynn-dev", about = "Test hosts, system images and checks of the repository")]
@@ -30,7 +32,7 @@ enum Command {
         /// The directory with the built binaries
         #[arg(long)]
         bin: PathBuf,
-        /// The output of script/clients, for the dashboard to serve besides the client for Linux on x86-64
+        /// The output of script/clients, for the dashboard to serve besides the client in --bin
         #[arg(long)]
         clients: Option<PathBuf>,
         #[command(flatten)]
@@ -53,6 +55,12 @@ enum Command {
     Guest {
         #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
         cache: PathBuf,
+        /// The architecture of the virtual machine
+        #[arg(long, default_value_t = Architecture::Amd64)]
+        architecture: Architecture,
+        /// Seconds after which the virtual machine is killed
+        #[arg(long, default_value_t = 900)]
+        timeout: u64,
         /// Directory of built programs
         #[arg(long, default_value = ".")]
         bin: PathBuf,
@@ -93,11 +101,15 @@ fn main() -> anyhow::Result<ExitCode> {
         Command::ExportImages { cache, out } => {
             images::export(&cache, &out).map(|()| ExitCode::SUCCESS)
         }
-        Command::Guest { cache, programs, .. } if programs.is_empty() => {
-            guest::disk(&cache).map(|_| ExitCode::SUCCESS)
+        Command::Guest { cache, architecture, programs, .. } if programs.is_empty() => {
+            guest::disk(&cache, architecture).map(|_| ExitCode::SUCCESS)
         }
-        Command::Guest { cache, bin, beside, filter, programs } => {
-            guest::run(&cache, &guest::Load { bin, beside, programs, filter })
+        Command::Guest { cache, architecture, timeout, bin, beside, filter, programs } => {
+            let timeout = Duration::from_secs(timeout);
+            guest::run(
+                &cache,
+                &guest::Load { architecture, timeout, bin, beside, programs, filter },
+            )
         }
         Command::Cluster(args) => cluster::run(args),
         Command::Check { root } => checks::run(&root),

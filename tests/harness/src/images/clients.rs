@@ -6,28 +6,38 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
+use kit_artifact::Architecture;
 use sha2::{Digest as _, Sha256};
 
 const DIRECTORY: &str = "usr/share/flynn/clients";
-/// The client that is built with the platform.
-const NATIVE: &str = "flynn_linux_amd64";
-/// What `script/clients` writes.
-const CROSS_COMPILED: [&str; 4] =
-    ["flynn_darwin_amd64", "flynn_darwin_arm64", "flynn_linux_arm64", "flynn_windows_amd64.exe"];
+const CLIENTS: [&str; 5] = [
+    "flynn_darwin_amd64",
+    "flynn_darwin_arm64",
+    "flynn_linux_amd64",
+    "flynn_linux_arm64",
+    "flynn_windows_amd64.exe",
+];
 
-/// Copies the client in `bin` and those in `others` below `staged`, and lists their checksums.
-pub(super) fn stage(bin: &Path, others: Option<&Path>, staged: &Path) -> anyhow::Result<()> {
-    let mut files = BTreeMap::from([(NATIVE.to_owned(), bin.join("flynn"))]);
+/// Copies the client in `bin`, which is for `architecture`, and those in `others` below `staged`, and lists their checksums.
+pub(super) fn stage(
+    bin: &Path,
+    architecture: Architecture,
+    others: Option<&Path>,
+    staged: &Path,
+) -> anyhow::Result<()> {
+    let own = format!("flynn_linux_{architecture}");
+    let expected: Vec<_> = CLIENTS.into_iter().filter(|name| *name != own.as_str()).collect();
+    let mut files = BTreeMap::from([(own, bin.join("flynn"))]);
     if let Some(others) = others {
         let hint = || format!("no clients in {}: run script/clients", others.display());
         for entry in fs::read_dir(others).with_context(hint)? {
             let entry = entry?;
             let name = entry.file_name().to_string_lossy().into_owned();
             ensure!(
-                CROSS_COMPILED.contains(&name.as_str()),
+                expected.contains(&name.as_str()),
                 "unexpected file {}: expected only {}",
                 entry.path().display(),
-                CROSS_COMPILED.join(", ")
+                expected.join(", ")
             );
             files.insert(name, entry.path());
         }
@@ -51,7 +61,7 @@ mod tests {
     #[test]
     fn clients_are_staged_with_checksums_and_other_files_are_refused() {
         let [bin, others, staged] = [(); 3].map(|()| tempfile::tempdir().unwrap());
-        let run = |others| stage(bin.path(), others, staged.path());
+        let run = |others| stage(bin.path(), Architecture::Amd64, others, staged.path());
         let directory = staged.path().join(DIRECTORY);
         let verified = || {
             let mut check = std::process::Command::new("sha256sum");
@@ -66,6 +76,9 @@ mod tests {
         fs::write(others.path().join("flynn_darwin_arm64"), "other").unwrap();
         run(Some(others.path())).unwrap();
         assert_eq!(verified(), "flynn_darwin_arm64: OK\nflynn_linux_amd64: OK\n");
+
+        stage(bin.path(), Architecture::Arm64, None, staged.path()).unwrap();
+        assert_eq!(verified(), "flynn_linux_arm64: OK\n");
 
         fs::write(others.path().join("signing.key"), "secret").unwrap();
         assert!(run(Some(others.path())).unwrap_err().to_string().contains("signing.key"));
