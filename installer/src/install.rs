@@ -59,7 +59,7 @@ pub struct InstallArgs {
     #[arg(long, hide = true, value_delimiter = ',', value_parser = wireguard::parse_peer)]
     #[arg(requires = "peer_ips", conflicts_with = "no_encryption")]
     wireguard_peers: Vec<host_api::Peer>,
-    /// Seconds to wait for the other hosts.
+    /// Seconds to wait for the other hosts, and for each system job if that is more than 300.
     #[arg(long, default_value_t = 120)]
     timeout: u32,
     /// Private network for jobs, of which each host gets a /24. [default: 10.57.0.0/16 if unused]
@@ -183,6 +183,8 @@ pub async fn run(
     }
     let mut options = platform_options(&data_dir)?;
     options.timeout = Duration::from_secs(args.timeout.into());
+    options.wait_timeout = options.wait_timeout.max(options.timeout);
+    options.job_timeout = options.wait_timeout;
     let is_restore = backup.is_some();
     options.hold = args.restore.hold || settings.is_held();
     (options.from_backup, options.backup) = (args.restore.from_backup, backup);
