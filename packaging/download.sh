@@ -43,12 +43,11 @@ Dir::Etc::Preferences "/dev/null";
 Dir::Etc::PreferencesParts "/dev/null";
 Dir::Etc::Trusted "/dev/null";
 Dir::Etc::TrustedParts "/dev/null";
-APT::Architecture "amd64";
-APT::Architectures { "amd64"; };
 Acquire::Languages "none";
 Acquire::Retries "2";
 Acquire::http::Timeout "30";
 CONFIG
+  printf 'APT::Architecture "%s";\nAPT::Architectures { "%s"; };\n' "$architecture" "$architecture" >>"$work/apt.conf"
   apt-config dump | grep -iE '^Acquire::(https?::(Proxy|([^ ]*::)?(CaInfo|SslCert|SslKey) )|ForceIPv[46] )' >>"$work/apt.conf" || true
 }
 
@@ -91,7 +90,7 @@ download() {
   private apt-get download "$@" >"$work/log" 2>&1 || apt_failed "download Flynn $version"
   chown "$(id -u)" . ./*.deb
   # The package flynn comes last, because callers look for flynn-build beside it.
-  mv -f "flynn-build_${version}_amd64.deb" "flynn_${version}_amd64.deb" "$directory/"
+  mv -f "flynn-build_${version}_$architecture.deb" "flynn_${version}_$architecture.deb" "$directory/"
 }
 
 case $#:${1:-} in
@@ -100,6 +99,7 @@ case $#:${1:-} in
   *) usage ;;
 esac
 command -v apt-get >/dev/null || fail 'apt-get is not installed' 'Flynn runs on Debian and Ubuntu'
+architecture=$(dpkg --print-architecture)
 if [ ! -f "$sources" ] || [ ! -r "$sources" ]; then
   fail "cannot read the release source $sources" 'copy flynn.sources from the release directory to that path'
 fi
@@ -128,7 +128,7 @@ configure
 # Without --error-on, a network error is only a warning.
 private apt-get update --error-on=any >"$work/log" 2>&1 || apt_failed 'read the list of releases'
 versions=$(versions_of flynn)
-[ -n "$versions" ] || fail "$url has no release of Flynn for amd64" 'check the URL of the release source'
+[ -n "$versions" ] || fail "$url has no release of Flynn for $architecture" 'check the URL of the release source'
 [ -n "$version" ] || version=$(echo "$versions" | head -n 1)
 case $mode in
   --versions) echo "$versions" ;;

@@ -70,9 +70,12 @@ installed_version() {
 }
 
 check_system() {
-  if [ "$(uname -s):$(uname -m)" != Linux:x86_64 ] || ! command -v apt-get >/dev/null; then
-    fail 'a server requires Debian or Ubuntu on amd64' 'to install the client on this machine, add --client: sh -s -- --client'
-  fi
+  # dpkg knows better than the kernel: a 32-bit system may run on a 64-bit one.
+  case $(uname -s):$(command -v apt-get >/dev/null && dpkg --print-architecture) in
+    Linux:amd64) ;;
+    Linux:arm64) echo 'warning: arm64 servers are experimental' >&2 ;;
+    *) fail 'a server requires Debian or Ubuntu on amd64 or arm64' 'to install the client on this machine, add --client: sh -s -- --client' ;;
+  esac
   [ "$(id -u)" = 0 ] || fail 'installing a server requires root' 'use sudo sh instead of sh, or add --client for the client'
 }
 

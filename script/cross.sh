@@ -1,4 +1,4 @@
-# Toolchains that compile the client for other systems on Debian 12; sourced after script/steps.sh.
+# Toolchains that compile the client for other systems, and the platform for arm64, on Debian 12; sourced after script/steps.sh.
 # Usage: cross_tools PLATFORM…      then: cross_cargo PLATFORM CARGO_COMMAND [ARGUMENT]…
 # shellcheck shell=bash
 
@@ -67,9 +67,7 @@ cross_cargo() (
     windows_*)
       linker=x86_64-w64-mingw32-gcc
       flags+=('-Clink-arg=-Wl,--no-insert-timestamp') ;;
-    linux_*)
-      linker=aarch64-linux-gnu-gcc
-      flags+=(-Ctarget-feature=+crt-static) ;;
+    linux_*) linker=aarch64-linux-gnu-gcc ;;
     darwin_*)
       linker=rust-lld
       flags+=(-Clink-arg=-dead_strip_dylibs)

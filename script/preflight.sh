@@ -67,10 +67,10 @@ check_kernel() {
   check_kernel_version
   for kind in overlay squashfs ext4; do
     grep -qw "$kind" /proc/filesystems || modprobe -n -q "$kind" 2>/dev/null ||
-      fail "this kernel has no $kind file system, which containers need: boot a kernel that has it, such as Debian's linux-image-amd64"
+      fail "this kernel has no $kind file system, which containers need: boot a kernel that has it, such as Debian's linux-image-$(dpkg --print-architecture)"
   done
   for kind in mnt net pid user uts ipc cgroup; do
-    [ -e "/proc/self/ns/$kind" ] || fail "this kernel has no $kind namespaces, which containers need: boot another, such as Debian's linux-image-amd64"
+    [ -e "/proc/self/ns/$kind" ] || fail "this kernel has no $kind namespaces, which containers need: boot another, such as Debian's linux-image-$(dpkg --print-architecture)"
   done
   [ "$(cat /proc/sys/user/max_user_namespaces)" -gt 0 ] || fail 'user namespaces are disabled: run sysctl -w user.max_user_namespaces=15000'
   [ -e /dev/loop-control ] || modprobe -n -q loop 2>/dev/null || fail 'loop devices (/dev/loop-control) are required for layers and disks: load the loop module, or boot another kernel'

@@ -6,7 +6,15 @@ FLYNN_CACHE=${FLYNN_CACHE:-/var/cache/flynn}
 export FLYNN_CACHE
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$FLYNN_CACHE/target}
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
-bin_dir=$CARGO_TARGET_DIR/x86_64-unknown-linux-gnu/debug
+native_target=$HOSTTYPE-unknown-linux-gnu
+case $HOSTTYPE in
+  x86_64) native_architecture=amd64 ;;
+  aarch64) native_architecture=arm64 && export CARGO_BUILD_TARGET=$native_target ;;
+  *) native_architecture=$HOSTTYPE ;;
+esac
+# The variable that names the program with which cargo starts tests.
+cargo_runner=CARGO_TARGET_${HOSTTYPE^^}_UNKNOWN_LINUX_GNU_RUNNER
+bin_dir=$CARGO_TARGET_DIR/$native_target/debug
 step_rows=()
 
 # What the platform runs and what makes its images, but no tests and benchmarks. Always build this selection as a whole:

@@ -43,10 +43,10 @@ jobs:
     needs: client
     runs-on: ubuntu-24.04
     environment: release
-    timeout-minutes: 300
+    timeout-minutes: 360
     container:
       image: rust:1.95.0-bookworm
-      # mmdebstrap mounts file systems while it builds the system images.
+      # mmdebstrap mounts file systems while it builds the system images, and those for arm64 need a user namespace.
       options: --privileged
     defaults:
       run:

@@ -120,6 +120,30 @@ fn a_release_is_signed_and_keeps_the_earlier_ones() {
 }
 
 #[test]
+fn each_architecture_downloads_its_own_packages() {
+    const DPKG: &str = r#"[ "$1" != --print-architecture ] || exec echo "$ARCHITECTURE"
+        exec /usr/bin/dpkg "$@""#;
+    let publisher = Publisher::new();
+    write_programs(publisher.path("tools"), &[("dpkg", DPKG)]);
+    let files = publisher.ok(r#"export GNUPGHOME=$(echo "$PWD"/g.*)
+        trap 'gpgconf --kill gpg-agent' EXIT
+        gpg --batch --yes --delete-secret-keys "$(gpg --with-colons -K =other | awk -F: '/^fpr/ {print $10}')"
+        mkdir -p apt/pool files/DEBIAN
+        for package in {flynn,flynn-build}_{1_amd64,2_arm64}; do
+          printf 'Package: %s\nVersion: %s\nArchitecture: %s\n' ${package//_/ } >files/DEBIAN/control
+          dpkg-deb --nocheck -Znone --build files "apt/pool/$package.deb" >/dev/null
+        done
+        "$REPOSITORY/script/apt-repository" write apt </dev/null
+        printf '%s\n' 'Types: deb' "URIs: file:$PWD/apt" 'Suites: stable' 'Components: main' 'Signed-By:' >sources
+        gpg --armor --export =key | sed -e 's/^$/./' -e 's/^/ /' >>sources
+        ARCHITECTURE=arm64 sh "$REPOSITORY/packaging/download.sh" sources got
+        ARCHITECTURE=amd64 sh "$REPOSITORY/packaging/download.sh" --versions sources
+        "$REPOSITORY/script/apt-repository" list "file://$PWD/apt" | grep -c ^Filename
+        ls got/flynn_*"#);
+    assert_eq!(files, "2\n1\n4\ngot/flynn_2_arm64.deb\n");
+}
+
+#[test]
 fn the_install_script_verifies_the_client_and_refuses_misuse() {
     let publisher = Publisher::published();
     write_programs(publisher.path("tools"), &[("uname", MAC)]);
