@@ -2,7 +2,7 @@
 
 use kit_artifact::Architecture;
 
-use crate::{Artifact, META_SYSTEM_IMAGE};
+use crate::{Artifact, META_BLOBSTORE, META_SYSTEM_IMAGE};
 
 impl Artifact {
     /// The architecture in the manifest: amd64 if it names no supported one, and `None` without a root file system.
@@ -10,6 +10,11 @@ impl Artifact {
         let rootfs = self.manifest.as_ref()?.get("rootfs")?.get(0)?;
         let name = rootfs["platform"]["architecture"].as_str();
         Some(name.and_then(|name| name.parse().ok()).unwrap_or_default())
+    }
+
+    /// Whether it came through the original's upload API, which adds no other metadata and accepts any platform.
+    fn has_unchecked_platform(&self) -> bool {
+        self.meta.len() == 1 && self.meta.contains_key(META_BLOBSTORE)
     }
 }
 
@@ -26,10 +31,14 @@ pub struct ArchitectureMismatch {
 
 impl ArchitectureMismatch {
     /// System images never mismatch: a restore and an import replace them with the cluster's own.
+    ///
+    /// On amd64, neither do images with an unchecked platform. Earlier clients on arm64 machines uploaded images
+    /// that are labelled arm64 and run, such as a cross-compiled executable in `FROM scratch`.
     pub fn find(artifacts: &[Artifact], cluster: Architecture) -> Option<Self> {
         artifacts
             .iter()
             .filter(|it| it.meta.get(META_SYSTEM_IMAGE).is_none_or(|value| value != "true"))
+            .filter(|it| cluster != Architecture::Amd64 || !it.has_unchecked_platform())
             .filter_map(Artifact::architecture)
             .find(|built| *built != cluster)
             .map(|built| Self { built, cluster })
@@ -61,5 +70,26 @@ mod tests {
         assert_eq!(built(&json!({}), Arm64), None);
         arm["meta"] = json!({META_SYSTEM_IMAGE: "true"});
         assert_eq!(built(&arm, Amd64), None);
+    }
+
+    #[test]
+    fn amd64_runs_uploaded_images_whatever_their_label() {
+        use Architecture::{Amd64, Arm64};
+        let (uploaded, pushed) =
+            (json!({"blobstore": "true"}), json!({"blobstore": "true", "image": "shop:1"}));
+        for (label, meta, cluster, mismatches) in [
+            ("arm64", &uploaded, Amd64, false),
+            ("arm64", &uploaded, Arm64, false),
+            ("amd64", &uploaded, Arm64, true),
+            ("arm64", &pushed, Amd64, true),
+            ("386", &pushed, Amd64, false),
+            ("", &pushed, Amd64, false),
+        ] {
+            let manifest = json!({"rootfs": [{"platform": {"architecture": label}}]});
+            let artifact: Artifact =
+                serde_json::from_value(json!({"meta": meta, "manifest": manifest})).unwrap();
+            let found = ArchitectureMismatch::find(&[artifact], cluster);
+            assert_eq!(found.is_some(), mismatches, "{label} with {meta} on {cluster}");
+        }
     }
 }
