@@ -16,6 +16,8 @@ use crate::protocol::{CheckKind, HealthCheck, HttpsCheck};
 const START_INTERVAL: Duration = Duration::from_millis(100);
 /// The same for commands, which cost more.
 const COMMAND_START_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest interval while a starting job refuses connections.
+const MIN_REFUSED_INTERVAL: Duration = Duration::from_millis(5);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many bytes of a body are searched for the expected text.
 const BODY_SEARCHED: usize = 5120;
@@ -92,6 +94,7 @@ pub(super) struct Checker {
     addr: String,
     check: HealthCheck,
     monitor: Monitor,
+    started: Instant,
     kill_after: Instant,
     next: Instant,
     running: Option<Exchange>,
@@ -110,6 +113,7 @@ impl Checker {
                 recovers_at_once: check.standalone,
                 ..Monitor::new(check.threshold)
             },
+            started: now,
             kill_after: now + check.start_timeout,
             check: check.clone(),
             next: now,
@@ -133,7 +137,7 @@ impl Checker {
                 self.run_command(now, events);
                 return None;
             }
-            self.next = now + self.interval();
+            self.next = now + self.interval(now);
             if let Err(failure) = self.begin(now, events) {
                 return self.take_result(Some(failure), now);
             }
@@ -192,15 +196,22 @@ impl Checker {
         {
             self.failure = failure;
         }
-        self.next = now + self.interval();
+        self.next = now + self.interval(now);
         change
     }
 
-    fn interval(&self) -> Duration {
+    fn interval(&self, now: Instant) -> Duration {
+        let is_refused = self.failure == Some(Failure::Refused);
         match (self.monitor.status, self.check.kind) {
             (Some(_), _) => self.check.interval,
             (None, CheckKind::Command) => {
                 self.check.start_interval.unwrap_or(COMMAND_START_INTERVAL)
+            }
+            // Requests may be waiting for this job, and a refused connection does not reach its
+            // process. The interval grows with the job's age, so a slow start causes few extra checks.
+            (None, CheckKind::Tcp | CheckKind::Http) if is_refused => {
+                let age = now.saturating_duration_since(self.started);
+                (age / 10).clamp(MIN_REFUSED_INTERVAL, START_INTERVAL)
             }
             (None, CheckKind::Tcp | CheckKind::Http | CheckKind::Https) => START_INTERVAL,
         }
@@ -307,6 +318,24 @@ mod tests {
                 })
                 .collect();
             assert_eq!(changes, want, "{results}");
+        }
+    }
+
+    #[test]
+    fn only_a_starting_job_that_refuses_connections_is_checked_sooner() {
+        let (start, check) = (Instant::now(), HealthCheck::new(CheckKind::Http));
+        let mut checker = Checker::new(0, "127.0.0.1:1", &check, start);
+        for (age_millis, failure, want) in [
+            (0, Some(Failure::Refused), MIN_REFUSED_INTERVAL),
+            (300, Some(Failure::Refused), Duration::from_millis(30)),
+            (330, Some(Failure::Status(503)), START_INTERVAL),
+            (5000, Some(Failure::Refused), START_INTERVAL),
+            (5100, None, check.interval),
+            (7100, Some(Failure::Refused), check.interval),
+        ] {
+            let now = start + Duration::from_millis(age_millis);
+            checker.take_result(failure, now);
+            assert_eq!(checker.next_timeout() - now, want, "after {age_millis} ms");
         }
     }
 
