@@ -33,7 +33,7 @@ pub(crate) struct Filter {
 
 impl Filter {
     pub(crate) fn matches(&self, line: &Line) -> bool {
-        let (process_type, job) = line.message.process();
+        let (process_type, job) = line.process();
         self.job.as_deref().is_none_or(|wanted| wanted == job)
             && self.process_type.as_deref().is_none_or(|wanted| wanted == process_type)
             && self.streams.as_ref().is_none_or(|wanted| wanted.contains(&line.stream()))

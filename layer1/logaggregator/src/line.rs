@@ -1,12 +1,31 @@
 //! A log line: parsing, identity, and its JSON form.
 
-use kit_syslog::{EVENT_MSG_ID, Message, ParseError, Stream, Timestamp, rfc3339};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kit_syslog::{
+    EVENT_MSG_ID, Message, ParseError, Priority, Stream, StructuredData, Timestamp, rfc3339,
+};
 
 /// A log line with the number that its host gave it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Line {
-    pub(crate) message: Message,
+    pub(crate) header: Arc<Header>,
     pub(crate) seq: u64,
+    timestamp: Timestamp,
+    structured_data: StructuredData,
+    text: Box<[u8]>,
+}
+
+/// The fields that are equal in all lines of one stream of a job. They take more memory than a typical text, so
+/// lines share them.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Header {
+    pub(crate) hostname: String,
+    pub(crate) app_name: String,
+    proc_id: String,
+    msg_id: String,
+    priority: Priority,
 }
 
 /// Who wrote a line.
@@ -44,21 +63,48 @@ const LINE_OVERHEAD: usize = 320;
 
 impl Line {
     pub(crate) fn parse(frame: &[u8]) -> Result<Self, LineError> {
-        let message = Message::parse(frame)?;
-        let element = message.structured_data.as_ref();
-        let seq = element
-            .and_then(kit_syslog::StructuredData::flynn_seq)
-            .ok_or(LineError::MissingNumber)?;
-        Ok(Self { message, seq })
+        let Message {
+            priority,
+            timestamp,
+            hostname,
+            app_name,
+            proc_id,
+            msg_id,
+            structured_data,
+            msg,
+        } = Message::parse(frame)?;
+        let structured_data = structured_data.ok_or(LineError::MissingNumber)?;
+        let seq = structured_data.flynn_seq().ok_or(LineError::MissingNumber)?;
+        let header = Arc::new(Header { hostname, app_name, proc_id, msg_id, priority });
+        Ok(Self { header, seq, timestamp, structured_data, text: Box::from(&msg[..]) })
+    }
+
+    /// The message that the line was parsed from.
+    pub(crate) fn to_message(&self) -> Message {
+        Message {
+            priority: self.header.priority,
+            timestamp: self.timestamp,
+            hostname: self.header.hostname.clone(),
+            app_name: self.header.app_name.clone(),
+            proc_id: self.header.proc_id.clone(),
+            msg_id: self.header.msg_id.clone(),
+            structured_data: Some(self.structured_data.clone()),
+            msg: Bytes::copy_from_slice(&self.text),
+        }
+    }
+
+    /// The process type, which may be empty, and the job ID.
+    pub(crate) fn process(&self) -> (&str, &str) {
+        let id = self.header.proc_id.as_str();
+        id.split_once('.').unwrap_or(("", id))
     }
 
     /// Hosts add their notices to a job's stderr with the stream offset `end="0"`, which no output of a job has.
     pub(crate) fn origin(&self) -> Origin {
-        let message = &self.message;
-        let end = || message.structured_data.as_ref()?.number("end");
-        if message.msg_id == EVENT_MSG_ID {
+        if self.header.msg_id == EVENT_MSG_ID {
             Origin::Event
-        } else if message.msg.starts_with(b"flynn: ") && end() == Some(0) {
+        } else if self.text.starts_with(b"flynn: ") && self.structured_data.number("end") == Some(0)
+        {
             Origin::HostNotice
         } else {
             Origin::App
@@ -67,35 +113,35 @@ impl Line {
 
     /// Events count as standard output.
     pub(crate) fn stream(&self) -> Stream {
-        if self.message.msg_id == EVENT_MSG_ID { Stream::Stdout } else { self.message.stream() }
+        let id = self.header.msg_id.as_str();
+        if id == EVENT_MSG_ID { Stream::Stdout } else { Stream::of_msg_id(id) }
     }
 
     pub(crate) fn time(&self) -> &Timestamp {
-        &self.message.timestamp
+        &self.timestamp
     }
 
     /// Whether both are the same line, sent twice. Numbers are unique only per host.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        let (a, b) = (&self.message, &other.message);
-        a.timestamp == b.timestamp
-            && a.structured_data == b.structured_data
-            && a.hostname == b.hostname
+        self.timestamp == other.timestamp
+            && self.structured_data == other.structured_data
+            && self.header.hostname == other.header.hostname
     }
 
-    /// The approximate memory of the line.
+    /// The approximate memory of the line if it does not share its header.
     pub(crate) fn size(&self) -> usize {
-        let message = &self.message;
-        let header = message.hostname.len() + message.app_name.len() + message.proc_id.len();
-        LINE_OVERHEAD + header + message.msg_id.len() + message.msg.len()
+        let header = &self.header;
+        let names = header.hostname.len() + header.app_name.len() + header.proc_id.len();
+        LINE_OVERHEAD + names + header.msg_id.len() + self.text.len()
     }
 
     /// Appends the line as JSON with a newline. The keys are in this order, and empty ones are left out.
     pub(crate) fn write(&self, out: &mut Vec<u8>) {
-        let (process_type, job) = self.message.process();
+        let (process_type, job) = self.process();
         out.push(b'{');
-        write_field(out, "host_id", self.message.hostname.as_bytes());
+        write_field(out, "host_id", self.header.hostname.as_bytes());
         write_field(out, "job_id", job.as_bytes());
-        write_field(out, "msg", &self.message.msg);
+        write_field(out, "msg", &self.text);
         write_field(out, "process_type", process_type.as_bytes());
         write_field(out, "source", self.origin().source().as_bytes());
         write_field(out, "stream", self.stream().as_str().as_bytes());

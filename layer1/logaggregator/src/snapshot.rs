@@ -58,7 +58,7 @@ pub(crate) fn body(lines: Vec<Arc<Line>>) -> impl Stream<Item = Result<Bytes, Fr
         while out.len() < CHUNK
             && let Some(line) = rest.pop_front()
         {
-            if let Err(error) = codec().encode(line.message.encode(), &mut out) {
+            if let Err(error) = codec().encode(line.to_message().encode(), &mut out) {
                 return Some((Err(error), VecDeque::new()));
             }
         }

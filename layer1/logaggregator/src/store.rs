@@ -19,6 +19,9 @@ const FOLLOWER_QUEUE: usize = 1000;
 /// Most hosts with a cursor. Their names come from the network, so their number has to be bounded.
 const MAX_HOSTS: usize = 10_000;
 
+/// How many of an app's newest lines are searched for a header to share.
+const HEADER_SEARCH: usize = 16;
+
 /// The lines of all apps. Clones share the same lines.
 #[derive(Clone, Debug)]
 pub(crate) struct Store {
@@ -67,8 +70,15 @@ impl Store {
     }
 
     /// Adds a line from a host or a snapshot.
-    pub(crate) fn insert(&self, line: Line) {
-        self.lock().insert(&Arc::new(line));
+    pub(crate) fn insert(&self, mut line: Line) {
+        let mut state = self.lock();
+        if let Some(log) = state.logs.get(&line.header.app_name) {
+            let mut newest = log.buffer.iter().rev().take(HEADER_SEARCH);
+            if let Some(other) = newest.find(|other| other.header == line.header) {
+                line.header = Arc::clone(&other.header);
+            }
+        }
+        state.insert(&Arc::new(line));
     }
 
     /// The buffered lines that match a query, oldest first.
@@ -129,7 +139,7 @@ impl Store {
 impl State {
     fn insert(&mut self, line: &Arc<Line>) {
         self.update_cursor(line);
-        let app = line.message.app_name.as_str();
+        let app = line.header.app_name.as_str();
         let log = match self.logs.get_mut(app) {
             Some(log) => log,
             None => self.logs.entry(app.to_owned()).or_insert_with(AppLog::new),
@@ -145,12 +155,12 @@ impl State {
     /// Moves a host's cursor forward, never back. Repeated lines move it too.
     fn update_cursor(&mut self, line: &Line) {
         let cursor = Cursor { time: *line.time(), seq: line.seq };
-        if let Some(known) = self.cursors.get_mut(&line.message.hostname) {
+        if let Some(known) = self.cursors.get_mut(&line.header.hostname) {
             *known = cursor.max(*known);
         } else if self.cursors.len() < MAX_HOSTS {
-            self.cursors.insert(line.message.hostname.clone(), cursor);
+            self.cursors.insert(line.header.hostname.clone(), cursor);
         } else {
-            tracing::debug!(host = %line.message.hostname, "too many hosts to keep a cursor");
+            tracing::debug!(host = %line.header.hostname, "too many hosts to keep a cursor");
         }
     }
 
@@ -246,6 +256,18 @@ mod tests {
         assert_eq!(seqs(&store.all()), [1, 3]);
         let bytes: usize = store.all().iter().map(|line| line.size()).sum();
         assert_eq!(store.lock().bytes, bytes);
+    }
+
+    #[test]
+    fn lines_of_one_job_share_their_header() {
+        let store = Store::new(1 << 20);
+        for (host, second) in [("h", 1), ("other", 2), ("h", 3)] {
+            store.insert(line("a", host, second, second.into(), "text"));
+        }
+        let lines = store.all();
+        assert!(Arc::ptr_eq(&lines[0].header, &lines[2].header));
+        assert_eq!(*lines[1], line("a", "other", 2, 2, "text"));
+        assert_eq!(*lines[2], line("a", "h", 3, 3, "text"));
     }
 
     #[test]
