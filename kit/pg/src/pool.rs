@@ -1,4 +1,5 @@
-//! A pool of connections with a maximum size. They are opened when needed and closed after errors.
+//! A pool of connections with a maximum size. They are opened when needed, and closed after errors and when the
+//! load has dropped.
 //!
 //! A cluster of databases may get another primary at any time. Connections to the old one are replaced before
 //! they are used, and callers wait for the new one for a few seconds.
@@ -34,6 +35,10 @@ const USES: usize = 16;
 const CHECK: Duration = Duration::from_secs(2);
 /// A connection with more prepared statements discards all of them, because each one uses memory in the server.
 const MAX_PREPARED: usize = 100;
+/// Connections above the peak demand of this interval are closed, because each uses memory here and in the server.
+const SHRINK_INTERVAL: Duration = Duration::from_secs(30);
+/// So many connections stay open regardless of demand.
+const MIN_KEPT: usize = 6;
 
 /// A pooled connection, which returns to the pool when dropped.
 pub type Client = deadpool_postgres::Client;
@@ -56,6 +61,13 @@ pub struct Pool {
     pool: deadpool_postgres::Pool,
     /// Since when the database is unavailable.
     outage: Arc<Mutex<Option<Instant>>>,
+    demand: Arc<Mutex<Demand>>,
+}
+
+/// The most connections that were needed at once.
+struct Demand {
+    since: Instant,
+    peak: usize,
 }
 
 impl Pool {
@@ -75,7 +87,8 @@ impl Pool {
             .pre_recycle(primary_only())
             .post_recycle(limit_prepared())
             .build();
-        pool.map(|pool| Self { pool, outage: Arc::default() })
+        let demand = Arc::new(Mutex::new(Demand { since: Instant::now(), peak: 0 }));
+        pool.map(|pool| Self { pool, outage: Arc::default(), demand })
             .map_err(|_| PgError::Unavailable(None))
     }
 
@@ -104,7 +117,25 @@ impl Pool {
 
     /// The future is boxed, because the compiler would otherwise analyze all of it again for every caller.
     fn get(&self) -> Pin<Box<dyn Future<Output = Result<Client, PgError>> + Send + '_>> {
+        self.shrink_if_due(Instant::now());
         Box::pin(async { Ok(self.pool.get().await?) })
+    }
+
+    /// Counts a caller toward the demand, and closes surplus idle connections once per interval.
+    fn shrink_if_due(&self, now: Instant) {
+        let mut demand = self.demand.lock();
+        let status = self.pool.status();
+        demand.peak = demand.peak.max(status.size - status.available + 1);
+        if now.saturating_duration_since(demand.since) < SHRINK_INTERVAL {
+            return;
+        }
+        let surplus = status.size.saturating_sub(demand.peak.max(MIN_KEPT));
+        *demand = Demand { since: now, peak: 0 };
+        let mut seen = 0;
+        self.pool.retain(|_, _| {
+            seen += 1;
+            seen > surplus
+        });
     }
 
     /// Closes all idle connections.
@@ -210,6 +241,24 @@ mod tests {
         assert!(PgError::from(terminated.unwrap_err()).is_transient());
         drop(client);
         pool.check().await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn surplus_connections_are_closed_after_a_quiet_interval() {
+        let database = TestDatabase::create().await;
+        let (pool, mut held) = (Pool::new(database.settings(), 8).unwrap(), Vec::new());
+        // The intervals begin in the future, so that none ends by itself.
+        let start = Instant::now() + Duration::from_secs(3600);
+        pool.demand.lock().since = start;
+        for _ in 0..8 {
+            held.push(pool.client().await.unwrap());
+        }
+        held.truncate(1);
+        for (intervals, size) in [(1, 8), (2, MIN_KEPT)] {
+            pool.shrink_if_due(start + SHRINK_INTERVAL * intervals);
+            assert_eq!(pool.pool.status().size, size);
+        }
+        assert_ne!(backend(&held[0]).await, backend(&pool.client().await.unwrap()).await);
     }
 
     #[tokio::test]
