@@ -121,6 +121,10 @@ impl Service {
     pub(crate) fn remove(&mut self, id: &str) -> Option<Arc<Instance>> {
         let removed = self.by_id.remove(id)?.instance;
         self.by_index.remove(&removed.index);
+        if self.by_id.is_empty() {
+            // An emptied map keeps its last node, and the service of a deleted app stays empty.
+            (self.by_id, self.by_index) = (BTreeMap::new(), BTreeMap::new());
+        }
         Some(removed)
     }
 

@@ -20,8 +20,8 @@ struct Slot {
     location: Location,
     /// Number of the frame that contains it.
     frame: u64,
-    /// The entry, while it is cached.
-    entry: Option<Entry>,
+    /// The entry, while it is cached. It is boxed because most slots have none.
+    entry: Option<Box<Entry>>,
 }
 
 /// An entry in the cache or on disk.
@@ -83,7 +83,7 @@ impl Index {
         self.truncate(log_id.index);
         self.cached += 1;
         self.cached_bytes += location.length;
-        self.slots.push_back(Slot { log_id, location, frame, entry: Some(entry) });
+        self.slots.push_back(Slot { log_id, location, frame, entry: Some(Box::new(entry)) });
     }
 
     /// Removes the entries from `from` on.
@@ -127,7 +127,7 @@ impl Index {
     pub(super) fn held(&self, range: &impl RangeBounds<u64>) -> Vec<StoredEntry> {
         let slots = self.slots.range(self.positions(range));
         let held = |slot: &Slot| match &slot.entry {
-            Some(entry) => StoredEntry::Cached(entry.clone()),
+            Some(entry) => StoredEntry::Cached(Entry::clone(entry)),
             None => StoredEntry::OnDisk(slot.location),
         };
         slots.map(held).collect()

@@ -41,13 +41,13 @@ pub(super) struct Sizes {
     pub(super) extent: u64,
     /// Size at which the other file is used, as soon as that is empty.
     pub(super) full: u64,
-    /// Size of the cache of entries.
+    /// Size of the text of cached entries. Parsed, they take several times as much.
     pub(super) cache: usize,
 }
 
 impl Default for Sizes {
     fn default() -> Self {
-        Self { extent: 1 << 20, full: 4 << 20, cache: 1 << 20 }
+        Self { extent: 1 << 20, full: 4 << 20, cache: 256 << 10 }
     }
 }
 
