@@ -113,6 +113,8 @@ impl Source {
                 }
             };
             if !self.tail.read(&mut take)? {
+                // The source of a deleted app stays, and must not keep the capacity of its largest batch.
+                queue.shrink_to_fit();
                 break;
             }
         }
@@ -173,6 +175,7 @@ mod tests {
             }
         }
         assert_eq!(bodies(&mut feed), want);
+        assert!(feed.sources.values().all(|source| source.queue.capacity() == 0));
         // The same after a restart and a rotation, for a receiver that has the first lines.
         let logs = open();
         let after = logs.newest();

@@ -67,6 +67,7 @@ impl Tail {
             if !self.leave_if_rotated(each)? {
                 // Sinks keep a reader for every app that has ever logged, and most are idle.
                 self.buffer.shrink_to_fit();
+                self.queue.shrink_to_fit();
                 return Ok(false);
             }
         }
