@@ -10,8 +10,9 @@ use super::gateway_error::GatewayError;
 use crate::table::Target;
 use crate::worker::Worker;
 
-/// How often backends that are listed but refuse connections are tried again.
-const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The bounds of the pause before backends that are listed but refuse connections are tried again.
+const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
+const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Seconds after which a client should retry a request that could not be held any longer.
 pub(super) const RETRY_AFTER: HeaderValue = HeaderValue::from_static("5");
@@ -70,7 +71,10 @@ impl Hold {
             return Ok(());
         }
         let _place = demand.enqueue(&target.service).ok_or(HoldError::QueueFull)?;
-        let retry = if has_backend { deadline.min(now + RETRY_INTERVAL) } else { deadline };
+        // A job without a health check is listed before it listens, so the first retries come sooner.
+        let waited = limit.saturating_sub(deadline - now);
+        let delay = (waited / 4).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
+        let retry = if has_backend { deadline.min(now + delay) } else { deadline };
         tokio::select! {
             () = changed => Ok(()),
             () = sleep_until(retry) => Ok(()),
