@@ -16,6 +16,7 @@ mod router;
 mod runc;
 mod scale;
 mod start;
+mod wake;
 
 use clap::Parser;
 
@@ -98,6 +99,12 @@ enum Bench {
         #[arg(long, default_value_t = 5)]
         rounds: usize,
     },
+    /// From a request for a sleeping app to its response, with and without a health check
+    Wake {
+        /// How many wakes of each app
+        #[arg(long, default_value_t = 11)]
+        rounds: usize,
+    },
 }
 
 fn main() -> anyhow::Result<()> {
@@ -116,6 +123,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Pgbench { rounds } => postgres::pgbench(rounds)?,
         Bench::Peer { volume, port } => postgres::run_peer(volume, port)?,
         Bench::Push { rounds } => push::measure(rounds),
+        Bench::Wake { rounds } => wake::measure(rounds),
     }
     Ok(())
 }
