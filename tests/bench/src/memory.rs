@@ -50,8 +50,17 @@ pub(crate) fn measure() {
             ("at once", rows(&busy)),
             ("80 s later", rows(&used)),
         ]);
+        print_anonymous_growth(&idle, &used);
         Ok(())
     });
+}
+
+fn print_anonymous_growth(idle: &BTreeMap<String, Usage>, used: &BTreeMap<String, Usage>) {
+    for (name, usage) in used {
+        let before = idle.get(name).map_or(0.0, |usage| usage.anonymous);
+        let (after, growth) = (usage.anonymous, usage.anonymous - before);
+        println!("memory, anonymous, {name}: {before:.1} to {after:.1} MB ({growth:+.1} MB)");
+    }
 }
 
 /// Proportional set sizes in MB.
