@@ -4,6 +4,7 @@
 
 mod apps;
 mod figures;
+mod mariadb;
 mod memory;
 mod neighbours;
 mod network;
@@ -93,6 +94,12 @@ enum Bench {
     /// One database server of the two benchmarks above
     #[command(hide = true)]
     Peer { volume: std::path::PathBuf, port: u16 },
+    /// Commits through three MariaDB servers, beside three that are configured by hand
+    Mariadb {
+        /// Rounds for each side of a comparison
+        #[arg(long, default_value_t = 7)]
+        rounds: usize,
+    },
     /// The time of `git push`, split by step, and of `flynn env set`
     Push {
         /// How many pushes after the first
@@ -122,6 +129,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Failover { rounds } => postgres::failover(rounds)?,
         Bench::Pgbench { rounds } => postgres::pgbench(rounds)?,
         Bench::Peer { volume, port } => postgres::run_peer(volume, port)?,
+        Bench::Mariadb { rounds } => mariadb::measure(rounds)?,
         Bench::Push { rounds } => push::measure(rounds),
         Bench::Wake { rounds } => wake::measure(rounds),
     }
