@@ -4,9 +4,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
+use chrono::TimeDelta;
 
 use super::record::Position;
 use super::scan::Record;
@@ -17,6 +19,10 @@ use super::writer::Logs;
 const MAX_HISTORY: u64 = 32 << 20;
 /// Approximate size of a batch in bytes.
 const BATCH: usize = 128 << 10;
+/// An app's files are closed when its last line is this much older than the host's.
+const IDLE_AFTER: TimeDelta = TimeDelta::minutes(1);
+/// How many bytes before their end the files of an app that was idle are searched for its first new line.
+const RESUME_DISTANCES: [u64; 4] = [16 << 10, 256 << 10, 4 << 20, MAX_HISTORY];
 
 /// Reads the lines after a position.
 #[derive(Debug)]
@@ -24,6 +30,8 @@ pub(crate) struct Feed {
     logs: Arc<Logs>,
     after: Option<Position>,
     sources: BTreeMap<String, Source>,
+    /// Whether the history of all apps was opened.
+    has_started: bool,
 }
 
 #[derive(Debug)]
@@ -48,7 +56,7 @@ impl Feed {
         // A receiver that names a later position got times from before the clock was set back.
         let newest = logs.newest();
         let after = after.map(|after| newest.map_or(after, |newest| after.min(newest)));
-        Self { logs, after, sources: BTreeMap::new() }
+        Self { logs, after, sources: BTreeMap::new(), has_started: false }
     }
 
     /// The next lines; empty when all lines written before the call were returned.
@@ -56,8 +64,9 @@ impl Feed {
         let (newest, heads) = self.logs.heads();
         let Some(newest) = newest else { return Ok(Batch::default()) };
         for (stem, head) in heads {
-            self.refresh(&stem, head)?;
+            self.refresh(&stem, head, newest)?;
         }
+        self.has_started = true;
         let mut batch = Batch::default();
         while batch.frames.len() < BATCH {
             let heads = self.sources.iter().filter_map(|(stem, source)| {
@@ -80,12 +89,19 @@ impl Feed {
         Ok(batch)
     }
 
-    /// Opens an app's files again if lines were added since the last read.
-    fn refresh(&mut self, stem: &str, head: Option<Position>) -> io::Result<()> {
+    /// Reads an app's files if lines were added since the last read, and closes them once the app is idle.
+    ///
+    /// A closed source needs no state: all of its lines up to `after` were returned, and later ones move its head.
+    fn refresh(&mut self, stem: &str, head: Option<Position>, newest: Position) -> io::Result<()> {
         let is_new = !self.sources.contains_key(stem);
         if is_new {
-            let tail = Tail::open(self.logs.dir(), stem, Start::Recent(MAX_HISTORY))?;
-            let source = Source { tail, read_to: None, queue: VecDeque::new() };
+            let source = if !self.has_started {
+                Source::open(self.logs.dir(), stem, Start::Recent(MAX_HISTORY))?
+            } else if head > self.after {
+                Source::resume(self.logs.dir(), stem, self.after)?
+            } else {
+                return Ok(());
+            };
             self.sources.insert(stem.to_owned(), source);
         }
         let Some(source) = self.sources.get_mut(stem) else { return Ok(()) };
@@ -95,31 +111,65 @@ impl Feed {
                 source.read_to = head;
             }
         }
+        let is_idle = head.is_none_or(|head| newest.time - head.time >= IDLE_AFTER);
+        if is_idle && source.queue.is_empty() && head <= self.after {
+            self.sources.remove(stem);
+        }
         Ok(())
     }
 }
 
 impl Source {
+    fn open(dir: &Path, stem: &str, start: Start) -> io::Result<Self> {
+        Ok(Self { tail: Tail::open(dir, stem, start)?, read_to: None, queue: VecDeque::new() })
+    }
+
+    /// Opens the files near their end, but early enough to get every line that comes after `after`.
+    fn resume(dir: &Path, stem: &str, after: Option<Position>) -> io::Result<Self> {
+        for bytes in RESUME_DISTANCES {
+            let mut source = Self::open(dir, stem, Start::Recent(bytes))?;
+            let (mut is_first, mut has_old_line) = (true, false);
+            let queue = &mut source.queue;
+            let mut take = |line: &[u8]| {
+                // The first one may be the rest of a line, which is an app's text.
+                if !std::mem::take(&mut is_first) {
+                    has_old_line |= enqueue(queue, line, after);
+                }
+            };
+            source.tail.read(&mut take)?;
+            if has_old_line {
+                return Ok(source);
+            }
+        }
+        Self::open(dir, stem, Start::History)
+    }
+
     /// Reads until the queue has a line or the files end.
     fn fill(&mut self, after: Option<Position>) -> io::Result<()> {
         let queue = &mut self.queue;
         while queue.is_empty() {
             let mut take = |line: &[u8]| {
-                // The controller sends its lines to the aggregators itself.
-                let record = Record::parse(line).filter(|it| it.msg_id != kit_syslog::EVENT_MSG_ID);
-                let position = record.map(|record| record.mark.position);
-                if let Some(position) = position.filter(|position| Some(*position) > after) {
-                    queue.push_back((position, Bytes::copy_from_slice(line)));
-                }
+                enqueue(queue, line, after);
             };
             if !self.tail.read(&mut take)? {
-                // The source of a deleted app stays, and must not keep the capacity of its largest batch.
+                // A waiting source must not keep the capacity of its largest batch.
                 queue.shrink_to_fit();
                 break;
             }
         }
         Ok(())
     }
+}
+
+/// Queues a line that is to be sent. Returns whether the line is at or before `after`.
+fn enqueue(queue: &mut VecDeque<(Position, Bytes)>, line: &[u8], after: Option<Position>) -> bool {
+    let Some(record) = Record::parse(line) else { return false };
+    let is_old = Some(record.mark.position) <= after;
+    // The controller sends its lines to the aggregators itself.
+    if !is_old && record.msg_id != kit_syslog::EVENT_MSG_ID {
+        queue.push_back((record.mark.position, Bytes::copy_from_slice(line)));
+    }
+    is_old
 }
 
 #[cfg(test)]
@@ -139,7 +189,11 @@ mod tests {
     }
 
     fn write(logs: &Logs, app: char, body: &str) {
-        let now = chrono::Utc.timestamp_opt(1_000_000, 0).unwrap();
+        write_at(logs, 0, app, body);
+    }
+
+    fn write_at(logs: &Logs, minute: i64, app: char, body: &str) {
+        let now = chrono::Utc.timestamp_opt(1_000_000 + 60 * minute, 0).unwrap();
         logs.append(&origin(app), now, Stream::Stdout, (0, body.as_bytes().to_vec())).unwrap();
     }
 
@@ -182,10 +236,30 @@ mod tests {
         write(&logs, 'b', "61z");
         write(&logs, 'a', "62z");
         assert_eq!(bodies(&mut Feed::new(logs.clone(), after)), ["61", "62"]);
-        let ahead = after.map(|at| Position { time: at.time + chrono::TimeDelta::days(1), ..at });
+        let ahead = after.map(|at| Position { time: at.time + TimeDelta::days(1), ..at });
         let mut ahead = Feed::new(logs.clone(), ahead);
         assert!(bodies(&mut ahead).is_empty());
         write(&logs, 'c', "63z");
         assert_eq!(bodies(&mut ahead), ["63"]);
+    }
+
+    #[test]
+    fn an_idle_app_is_closed_and_resumes_without_a_gap() {
+        let dir = tempfile::tempdir().unwrap();
+        let logs = Logs::open(dir.path().into(), Size(400_000), Size(1 << 30));
+        let logs = Arc::new(logs.unwrap());
+        let mut feed = Feed::new(logs.clone(), None);
+        let padding = "x".repeat(1000);
+        // The bursts are shorter and longer than the first distances, and one includes a rotation.
+        for (minute, count) in (0..).zip([1, 30, 1, 300, 100, 2]) {
+            let want = Vec::from_iter((0..count).map(|number: u32| format!("{minute}.{number}")));
+            for body in &want {
+                write_at(&logs, 2 * minute, 'a', &format!("{body}z{padding}"));
+            }
+            assert_eq!(bodies(&mut feed), want);
+            write_at(&logs, 2 * minute + 1, 'b', "otherz");
+            assert_eq!(bodies(&mut feed), ["other"]);
+            assert_eq!(feed.sources.len(), 1);
+        }
     }
 }

@@ -65,7 +65,7 @@ impl Tail {
                 return Ok(true);
             }
             if !self.leave_if_rotated(each)? {
-                // Sinks keep a reader for every app that has ever logged, and most are idle.
+                // A reader may wait long for the next line.
                 self.buffer.shrink_to_fit();
                 self.queue.shrink_to_fit();
                 return Ok(false);
