@@ -185,6 +185,18 @@ async fn a_move_survives_its_worker_and_keeps_the_source() {
 }
 
 #[tokio::test]
+async fn a_source_is_not_restored_beside_a_later_copy() {
+    let world = World::start().await;
+    let demo = &world.demo;
+    demo.succeeds("-a demo volume move --to host1 web:/data").await;
+    demo.succeeds("-a demo volume move --to host0 web:/data").await;
+    demo.sql("DELETE FROM volumes WHERE host_id = 'host1'").await;
+    let refusal = demo.api().restore_volumes("demo", "web", "/data").await.unwrap_err();
+    assert!(refusal.to_string().contains("it was moved to host0"), "{refusal}");
+    assert_eq!(world.live().await, ["web:/data host0"]);
+}
+
+#[tokio::test]
 async fn a_failed_or_cancelled_move_returns_to_the_source() {
     let world = World::start().await;
     let (demo, unseal) = (&world.demo, format!("host0 publish {}", uuid(1)));

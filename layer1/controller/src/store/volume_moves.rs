@@ -219,9 +219,15 @@ pub(crate) async fn has_started(db: &impl Db, report: &VolumeMove) -> Result<boo
     exists(db, query, &[&report.to.as_str(), &copy_ids(report)]).await
 }
 
-/// The host of a volume, if jobs can get it.
-pub(crate) async fn live_host(db: &impl Db, id: &VolumeId) -> Result<Option<String>> {
-    let query = "SELECT host_id FROM volumes \
-         WHERE id = $1::text::uuid AND decommissioned_at IS NULL AND state <> 'destroyed'";
-    first(db, query, &[&id.as_str()], |row| rows::text(row, "host_id")).await
+/// The host of another copy of a volume that jobs can get. All copies have the same origin, however many moves lie
+/// between them.
+pub(crate) async fn host_of_live_copy(db: &impl Db, volume: &Volume) -> Result<Option<String>> {
+    let query = format!(
+        "SELECT host_id FROM volumes \
+         WHERE id::text <> $1 AND decommissioned_at IS NULL AND state <> 'destroyed' \
+           AND (id::text = $2 OR coalesce(meta ->> '{META_VOLUME_ORIGIN}', id::text) = $3) LIMIT 1"
+    );
+    let (id, copy) = (rows::text_of(volume.id.as_ref()), rows::text_of(volume.sealed_for.as_ref()));
+    let origin = volume.origin();
+    first(db, &query, &[&id, &copy, &origin], |row| rows::text(row, "host_id")).await
 }

@@ -46,8 +46,8 @@ pub(crate) async fn unseal(
     restored: &mut [Volume],
 ) -> Result<()> {
     for volume in restored.iter() {
-        let Some((id, copy)) = volume.id.as_ref().zip(volume.sealed_for.as_ref()) else { continue };
-        if let Some(host) = volume_moves::live_host(change.tx(), copy).await? {
+        let (Some(id), Some(_)) = (&volume.id, &volume.sealed_for) else { continue };
+        if let Some(host) = volume_moves::host_of_live_copy(change.tx(), volume).await? {
             let label = volume.label();
             let text = format!(
                 "cannot restore {label}: it was moved to {host}. To return to the files from before the move, run \
