@@ -8,6 +8,7 @@ use controller_api::{
 };
 use kit_http::ErrorCode;
 use kit_ids::ArtifactId;
+use serde_json::Value;
 
 use super::archive::resources::Resources;
 use super::archive::{self, Files, Lossless, Parts, is_stored};
@@ -124,6 +125,7 @@ impl Import {
         quiet: bool,
         context: &mut Context<'_>,
     ) -> Result<usize> {
+        self.copy_default_compression().await?;
         if let Some(page) = self.parts.json(archive::MAINTENANCE_PAGE)? {
             let update = controller_api::MaintenanceUpdate { enabled: false, page: Some(page) };
             if optional(self.controller.set_maintenance(&self.app.name, &update).await)?.is_none() {
@@ -179,6 +181,33 @@ impl Import {
         let mut used: Vec<Artifact> = self.parts.json(archive::ARTIFACTS)?.unwrap_or_default();
         used.retain(|it| it.id.as_ref().is_some_and(|id| release.artifacts.contains(id)));
         Ok(ArchitectureMismatch::find(&used, cluster_architecture(&self.controller).await?))
+    }
+
+    /// The app's default route is new and compresses. Turns that off if the exported app's did not.
+    async fn copy_default_compression(&self) -> Result<()> {
+        let Some(name) = self.old_names.first() else { return Ok(()) };
+        let exported: Value = self.parts.json(archive::ROUTES)?.unwrap_or_default();
+        // The archive does not name its cluster's domain. It lists the newest route first, and the default route is
+        // older than others that begin with the app's name.
+        let prefix = format!("{name}.");
+        let default = exported.as_array().into_iter().flatten().rfind(|route| {
+            route["path"] == "/"
+                && route["domain"].as_str().is_some_and(|domain| domain.starts_with(&prefix))
+        });
+        if default.is_none_or(|route| route["compress"] == true) {
+            return Ok(());
+        }
+        let app = self.app.name.as_str();
+        let routes: Vec<Lossless<Route>> = self.controller.app_routes_as(app).await?;
+        for mut route in routes {
+            if route.value.compresses()
+                && let Some(id) = route.value.id.clone()
+            {
+                (route.value.compress, route.value.certificate) = (Some(false), None);
+                self.controller.update_route_from(app, route.value.kind, &id, &route).await?;
+            }
+        }
+        Ok(())
     }
 
     /// The app works without a policy, so one that this cluster rejects does not fail the import.

@@ -192,6 +192,8 @@ async fn compression_is_switched_and_survives_an_export() {
         "-a shop route update on.test --compress",
         "-a shop route add off.test",
         "-a shop route update off.test --no-compress",
+        "-a shop route update shop.example.test --no-compress",
+        "-a shop route add shop.test",
         "-a shop export -f e.tar",
         "-a shop delete -y",
         "import -f e.tar -n copy --routes",
@@ -202,6 +204,7 @@ async fn compression_is_switched_and_survives_an_export() {
     let find = |domain: &str| routes.iter().find(|route| route["domain"] == domain).unwrap();
     let settings = ["new.test", "on.test", "off.test"].map(|domain| &find(domain)["compress"]);
     assert_eq!(json!(settings), json!([true, true, null]));
+    assert_eq!(find("copy.example.test")["compress"], Value::Null);
     // An older controller ignores the option.
     demo.proxy.answer("POST /apps/demo/routes", &find("off.test").to_string());
     demo.fails("-a demo route add b.test --compress", "does not support --compress").await;

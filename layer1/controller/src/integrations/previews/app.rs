@@ -1,5 +1,5 @@
-//! Creates the app of a preview. Of the parent it gets only the team, the preview variables and whether it is
-//! private.
+//! Creates the app of a preview. Of the parent it gets only the team, the preview variables, whether it is
+//! private and whether its default route compresses.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -60,6 +60,10 @@ pub(super) async fn create(
         let service = services::of_new_app(change.tx(), &app).await?;
         let mut route = Route::http(&format!("{}.{domain}", app.name), &service);
         route.drain_backends = true;
+        let parent_domain = format!("{}.{domain}", parent.name);
+        let parent_routes = store::routes::of_app(change.tx(), &parent_id).await?;
+        let default = parent_routes.iter().find(|it| it.domain == parent_domain && it.path == "/");
+        route.compress = default.map(Route::compresses);
         env.insert("FLYNN_PREVIEW_DOMAIN".to_owned(), route.domain.clone());
         routes::create_in(controller, change, &id, route).await?;
         let policy = ScalingPolicy { sleep_after: Some(SLEEP_AFTER.into()), autoscale: None };

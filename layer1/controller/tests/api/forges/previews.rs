@@ -330,9 +330,14 @@ async fn previews_inherit_the_restrictions_of_paths() {
     add("shop.test", "/office", office).await;
     add("www.shop.test", "/", json!({"rate_limit": "100/m"})).await;
     add("www.shop.test", "/admin/login", json!({"rate_limit": "5/m"})).await;
+    it.server.sql("UPDATE routes SET compress = false WHERE domain = 'shop.example.com'").await;
     it.merge_request(1, "update", 'b', 2).await;
     it.merge_request(2, "open", 'c', 2).await;
     assert_eq!(it.preview_states().await, [(1, Building), (2, Building)]);
+    for (app, compresses) in [("shop-pr-1", true), ("shop-pr-2", false)] {
+        let routes = it.server.api().app_routes(app).await.unwrap();
+        assert!(routes.iter().all(|route| route.compresses() == compresses), "{app}");
+    }
     let want =
         ["/ 192.0.2.1 100/m", "/admin/ 192.0.2.1 ann 100/m", "/admin/login/ 192.0.2.1 ann 5/m"];
     for app in ["shop-pr-1", "shop-pr-2"] {
