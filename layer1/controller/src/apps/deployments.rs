@@ -69,10 +69,12 @@ pub(crate) async fn create(
         architecture::check_release(change.tx(), &release).await?;
     }
     let requested = request.processes.unwrap_or_default();
+    let asleep = changes::asleep(&change, &store::apps::id(&app)?).await?;
     let deployment =
         Deployment { rollback, ..start(&mut change, &app, &release, requested).await? };
     if deployment.rollback.is_some() {
         store::deployments::set_rollback(&change, &deployment).await?;
+        changes::keep_stopped(&change, &asleep).await?;
     }
     change.commit().await?;
     Ok(Json(Deployment { deploy_batch_size: None, ..deployment }))

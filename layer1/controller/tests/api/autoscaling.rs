@@ -123,11 +123,24 @@ async fn deployments_restarts_scaling_and_port_routes_wake_an_app() {
         assert_eq!(decisions(&cluster).await[0], format!("web is waking up: {reason}"));
     };
     let mut release = cluster.release("shop").await;
+    let first = release["id"].clone();
     (release["id"], release["env"]) = (json!(""), json!({"A": "1"}));
     let id = cluster.post("/releases", &release.to_string()).await.field("id");
     cluster.post("/apps/shop/deploy", &json!({"id": id}).to_string()).await.ok();
     check("the app is being deployed").await;
     assert_eq!(cluster.release("shop").await["id"], id);
+
+    // A rollback does not start the release that it abandons.
+    fall_asleep(&cluster).await;
+    let abandoned_jobs = async || {
+        let jobs = cluster.api().jobs("shop").await.unwrap();
+        jobs.iter().filter(|job| job.release.as_ref().is_some_and(|it| it.as_str() == id)).count()
+    };
+    let before = abandoned_jobs().await;
+    cluster.post("/apps/shop/deploy", &json!({"id": first}).to_string()).await.ok();
+    check("the app is being deployed").await;
+    assert_eq!(cluster.release("shop").await["id"], first);
+    assert_eq!(abandoned_jobs().await, before);
 
     fall_asleep(&cluster).await;
     cluster.api().restart("shop", "").await.unwrap();

@@ -36,6 +36,27 @@ pub(crate) async fn wake(
     Ok(woken)
 }
 
+/// The sleeping process types of an app.
+pub(crate) async fn asleep(change: &Change<'_>, app: &AppId) -> Result<Vec<Process>> {
+    let mut processes = store::scaling::processes(change.tx(), Some(app)).await?;
+    processes.retain(Process::is_asleep);
+    Ok(processes)
+}
+
+/// Keeps the current release from starting process types that a new deployment has just woken. The deployment has
+/// their counts, and gives them back to this release if it fails. Routers hold requests meanwhile.
+pub(crate) async fn keep_stopped(change: &Change<'_>, processes: &[Process]) -> Result<()> {
+    for process in processes {
+        let Process { app, name, release: Some(release), .. } = process else { continue };
+        store::formations::lock(change, app, release.as_str()).await?;
+        let found = store::formations::find(change.tx(), app, release.as_str()).await?;
+        let Some(mut formation) = found else { continue };
+        formation.processes.get_or_insert_default().insert(name.clone(), 0);
+        store::formations::upsert(change, app, release.as_str(), &formation).await?;
+    }
+    Ok(())
+}
+
 /// Wakes a process type. Several workers may do so at once.
 pub(crate) async fn wake_for(
     pool: &Pool,
