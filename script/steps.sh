@@ -6,6 +6,8 @@ FLYNN_CACHE=${FLYNN_CACHE:-/var/cache/flynn}
 export FLYNN_CACHE
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$FLYNN_CACHE/target}
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
+# Bash keeps an inherited value, such as tcsh's x86_64-linux.
+HOSTTYPE=${BASH_VERSINFO[5]%%-*}
 native_target=$HOSTTYPE-unknown-linux-gnu
 case $HOSTTYPE in
   x86_64) native_architecture=amd64 ;;

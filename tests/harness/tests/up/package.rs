@@ -51,6 +51,17 @@ fn pack(dir: &Path, out: &str) -> String {
 }
 
 #[test]
+fn a_program_of_another_architecture_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut package = script("script/package", dir.path());
+    let armhf_header = [&b"\x7fELF"[..], &[0; 14], &[0x28, 0]].concat();
+    fs::write(dir.path().join("bin/flynn-init"), armhf_header).unwrap();
+    let done = package.arg("--out").arg(dir.path().join("out")).output().unwrap();
+    let message = String::from_utf8_lossy(&done.stderr);
+    assert!(!done.status.success() && message.contains("flynn-init is not built for"), "{done:?}");
+}
+
+#[test]
 fn packages_are_complete_and_reproducible() {
     let dir = tempfile::tempdir().unwrap();
     let sums = pack(dir.path(), "one");
