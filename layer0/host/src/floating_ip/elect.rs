@@ -135,11 +135,6 @@ impl Driver {
     }
 
     async fn hold(&mut self, seconds: u32) {
-        if self.holding.is_none() && !self.participant.conditions.lock().is_routed {
-            let hook = self.participant.config.hook.as_ref();
-            let pending = hook.map(|path| format!("hook {path} has not finished yet"));
-            self.participant.conditions.lock().hook_error = pending;
-        }
         let Some(address) = self.participant.conditions.lock().address.clone() else { return };
         let error = address.hold(seconds).await.err().map(|error| with_causes(&error));
         let mut conditions = self.participant.conditions.lock();

@@ -96,6 +96,22 @@ impl Conditions {
     }
 }
 
+impl Participant {
+    /// A holder without a problem serves the address under the `stored` setting; `floating-ip set` waits for that.
+    fn status(&self, stored: FloatingIpSetting) -> FloatingIpStatus {
+        let holding = self.election.lock().is_holding(now());
+        let conditions = self.conditions.lock();
+        let problem = if self.setting == stored {
+            let hook = self.config.hook.as_ref().filter(|_| holding && !conditions.is_routed);
+            let pending = hook.map(|path| format!("hook {path} has not finished yet"));
+            conditions.problem(holding).or(pending)
+        } else {
+            Some("the new setting has not been applied yet".to_owned())
+        };
+        FloatingIpStatus { setting: stored, holding, problem }
+    }
+}
+
 impl State {
     pub(crate) fn new(tasks: &Tasks) -> Self {
         let tasks = tasks.child("floating IP");
@@ -120,11 +136,10 @@ pub(crate) fn start(host: &Arc<Host>) {
 
 pub(crate) fn status(host: &Host) -> FloatingIpStatus {
     let current = host.floating_ip.current.lock().clone();
-    let holding = host.floating_ip.is_holding();
-    FloatingIpStatus {
-        setting: host.settings.now().floating_ip,
-        holding,
-        problem: current.and_then(|it| it.conditions.lock().problem(holding)),
+    let setting = host.settings.now().floating_ip;
+    match current {
+        Some(participant) => participant.status(setting),
+        None => FloatingIpStatus { setting, ..FloatingIpStatus::default() },
     }
 }
 
@@ -190,4 +205,50 @@ async fn follow(host: Arc<Host>) {
 /// The machine's monotonic clock. Unlike the daemon's, it continues across restarts, so it orders their claims.
 fn now() -> Mono {
     Mono::from_origin(clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+
+    fn setting(generation: u64, hook: Option<&str>) -> FloatingIpSetting {
+        let config = FloatingIp {
+            address: Ipv4Addr::new(192, 0, 2, 99),
+            hosts: [Ipv4Addr::new(192, 0, 2, 1)].into(),
+            ports: vec![80],
+            interface: None,
+            hook: hook.map(str::to_owned),
+        };
+        FloatingIpSetting { generation, floating_ip: Some(config) }
+    }
+
+    fn holder(setting: &FloatingIpSetting) -> Participant {
+        let config = setting.floating_ip.clone().unwrap();
+        let mut election = Election::new(Ipv4Addr::new(192, 0, 2, 1), config.hosts.clone(), now());
+        // An hour ahead, so that the lease outlasts the test.
+        election.resume(Duration::from_secs(5), now() + Duration::from_secs(3600));
+        let (election, conditions) = (Mutex::new(election), Mutex::default());
+        Participant { setting: setting.clone(), config, election, conditions }
+    }
+
+    #[test]
+    fn the_holder_under_the_previous_setting_does_not_serve_the_new_one() {
+        let participant = holder(&setting(1, None));
+        let status = participant.status(setting(1, None));
+        assert_eq!((status.holding, status.problem), (true, None));
+        let status = participant.status(setting(2, Some("/hook")));
+        assert_eq!(status.problem.as_deref(), Some("the new setting has not been applied yet"));
+    }
+
+    #[test]
+    fn a_holder_does_not_serve_the_address_until_its_hook_has_succeeded() {
+        let stored = setting(1, Some("/hook"));
+        let participant = holder(&stored);
+        let problem = || participant.status(stored.clone()).problem;
+        assert_eq!(problem().as_deref(), Some("hook /hook has not finished yet"));
+        participant.conditions.lock().is_routed = true;
+        assert_eq!(problem(), None);
+    }
 }
