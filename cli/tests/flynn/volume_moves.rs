@@ -197,6 +197,24 @@ async fn a_source_is_not_restored_beside_a_later_copy() {
 }
 
 #[tokio::test]
+async fn a_return_to_the_source_keeps_the_other_volumes_and_excludes_the_copy() {
+    let world = World::start().await;
+    let (demo, source) = (&world.demo, uuid(1));
+    world.record(2, json!({})).await;
+    demo.succeeds(&format!("-a demo volume move {source}")).await;
+    let copy = world.until(MoveStep::Done).await.volumes.remove(0).copy.to_string();
+    demo.succeeds("-a demo volume remove -y web:/data").await;
+    demo.succeeds(&format!("-a demo volume restore --from {source} web:/data")).await;
+    assert_eq!(world.live().await, ["web:/data host0", "web:/data host0"]);
+
+    let refusal = demo.api().restore_volumes("demo", "web", "/data").await.unwrap_err();
+    assert!(refusal.to_string().contains("another copy of it is in use on host0"), "{refusal}");
+    demo.succeeds("-a demo volume remove -y web:/data").await;
+    demo.succeeds(&format!("-a demo volume restore --from {copy} web:/data")).await;
+    assert_eq!(world.live().await, ["web:/data host0", "web:/data host1"]);
+}
+
+#[tokio::test]
 async fn a_failed_or_cancelled_move_returns_to_the_source() {
     let world = World::start().await;
     let (demo, unseal) = (&world.demo, format!("host0 publish {}", uuid(1)));

@@ -220,14 +220,39 @@ pub(crate) async fn has_started(db: &impl Db, report: &VolumeMove) -> Result<boo
 }
 
 /// The host of another copy of a volume that jobs can get. All copies have the same origin, however many moves lie
-/// between them.
+/// between them. For a volume that is not sealed, only a copy under the same name in the same app counts.
 pub(crate) async fn host_of_live_copy(db: &impl Db, volume: &Volume) -> Result<Option<String>> {
     let query = format!(
         "SELECT host_id FROM volumes \
          WHERE id::text <> $1 AND decommissioned_at IS NULL AND state <> 'destroyed' \
-           AND (id::text = $2 OR coalesce(meta ->> '{META_VOLUME_ORIGIN}', id::text) = $3) LIMIT 1"
+           AND (id::text = $2 OR coalesce(meta ->> '{META_VOLUME_ORIGIN}', id::text) = $3) \
+           AND ($2 IS NOT NULL OR (app_id, job_type, path, name) = ( \
+             SELECT app_id, job_type, path, name FROM volumes WHERE id::text = $1)) LIMIT 1"
     );
     let (id, copy) = (rows::text_of(volume.id.as_ref()), rows::text_of(volume.sealed_for.as_ref()));
     let origin = volume.origin();
     first(db, &query, &[&id, &copy, &origin], |row| rows::text(row, "host_id")).await
+}
+
+/// Restores the volumes of the other jobs that were removed together with the last copy of a restored volume. Nothing
+/// else could restore them without that copy.
+pub(crate) async fn restore_siblings(
+    change: &Change<'_>,
+    app: &AppId,
+    restored: &[Volume],
+) -> Result<Vec<Volume>> {
+    let is_copy = format!("coalesce(meta ->> '{META_VOLUME_ORIGIN}', id::text) = ANY($2::text[])");
+    let query = format!(
+        "UPDATE volumes SET decommissioned_at = NULL, kept_until = NULL \
+         WHERE state <> 'destroyed' AND NOT ({is_copy}) AND (app_id, job_type, path, name, kept_until) = ( \
+           SELECT app_id, job_type, path, name, kept_until FROM volumes \
+           WHERE app_id = $1::text::uuid AND {is_copy} AND name = '' AND sealed_for IS NULL AND kept_until > now() \
+             AND (job_type, path) IN (SELECT job_type, path FROM volumes WHERE id = ANY($3::text[]::uuid[])) \
+           ORDER BY kept_until DESC LIMIT 1) \
+         RETURNING {}",
+        volumes::COLUMNS
+    );
+    let origins: Vec<&str> = restored.iter().filter_map(Volume::origin).collect();
+    let ids: Vec<&str> = restored.iter().filter_map(|it| Some(it.id.as_ref()?.as_str())).collect();
+    all(change.tx(), &query, &[&app.as_str(), &origins, &ids], volumes::from_row).await
 }

@@ -165,6 +165,10 @@ pub(crate) async fn adopt(
     if adopted.is_empty() {
         return Err(missing());
     }
+    if name.name.is_empty() {
+        let siblings = store::volume_moves::restore_siblings(&change, &id, &adopted).await?;
+        adopted.extend(siblings);
+    }
     unseal(&controller, &change, &mut adopted).await?;
     store::volumes::shared::release_paths(&change, &id, &adopted).await?;
     announce(change, &id, adopted).await

@@ -46,12 +46,17 @@ pub(crate) async fn unseal(
     restored: &mut [Volume],
 ) -> Result<()> {
     for volume in restored.iter() {
-        let (Some(id), Some(_)) = (&volume.id, &volume.sealed_for) else { continue };
+        let Some(id) = &volume.id else { continue };
         if let Some(host) = volume_moves::host_of_live_copy(change.tx(), volume).await? {
             let label = volume.label();
+            let reason = if volume.sealed_for.is_some() {
+                format!("it was moved to {host}. To return to the files from before the move")
+            } else {
+                format!("another copy of it is in use on {host}. To replace that copy")
+            };
             let text = format!(
-                "cannot restore {label}: it was moved to {host}. To return to the files from before the move, run \
-                 `flynn volume remove {label}` and `flynn volume restore --from {id} {label}`"
+                "cannot restore {label}: {reason}, run `flynn volume remove {label}` and \
+                 `flynn volume restore --from {id} {label}`"
             );
             return Err(ApiError::conflict(text).into());
         }
