@@ -176,11 +176,15 @@ async fn lines_are_followed(platform: &Platform) -> anyhow::Result<()> {
     // The first job may print before the command follows.
     let come = until("a followed line comes", async || {
         jobs += 1;
-        detached(platform, &[PROGRAM, "lines", "1"]).is_ok() && output().contains("line 1\n")
+        detached(platform, &[PROGRAM, "stamp"]).is_ok() && output().contains('\n')
     });
     come.await?;
     detached(platform, &[PROGRAM, "paced", "5", "10"])?;
-    let come = until("five more come in order", async || output().ends_with(&counted(5))).await;
+    // The last of the earlier jobs may still be starting, and print its number between these lines.
+    let numbered = || -> String {
+        output().split_inclusive('\n').filter(|line| line.starts_with("line ")).collect()
+    };
+    let come = until("five more come in order", async || numbered() == counted(5)).await;
     child.kill()?;
     child.wait()?;
     come.with_context(|| format!("{jobs} jobs: {:?}", output()))
@@ -296,7 +300,7 @@ async fn no_line_is_lost_with_the_aggregator(platform: &Platform) -> anyhow::Res
     until("the log is complete", async || is_complete()).await?;
     let killed = platform.node.host.kill_in_jobs("flynn-component", "logaggregator");
     ensure!(killed > 0, "there was no aggregator to kill");
-    until("the aggregator is down", async || !is_complete()).await?;
+    // Only a new aggregator can respond now, and it may do so before any request fails.
     let back = until("the log is complete again", async || is_complete()).await;
     back.with_context(|| platform.node.log())?;
     Ok(job)
