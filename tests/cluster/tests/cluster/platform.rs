@@ -11,7 +11,7 @@ use serde_json::json;
 fn dig(node: &Node, server: &str, name: &str) -> anyhow::Result<String> {
     let mut command: Command = node.host.command("dig");
     let done =
-        command.args([&format!("@{server}"), name, "+short", "+time=2", "+tries=1"]).output()?;
+        command.args([&format!("@{server}"), name, "+short", "+time=30", "+tries=1"]).output()?;
     Ok(String::from_utf8_lossy(&done.stdout).trim().to_owned())
 }
 
