@@ -5,6 +5,7 @@ use std::io::Write as _;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use kit_http::{Client, Request};
@@ -64,11 +65,13 @@ impl Drop for Process {
     }
 }
 
-/// An address that is free for TCP and UDP.
+/// An address that is free for TCP and UDP. It is below the ephemeral ports, so that no other test's socket takes it
+/// while the server starts.
 fn free_address() -> SocketAddr {
+    static NEXT: AtomicU16 = AtomicU16::new(22_000);
     loop {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-        if UdpSocket::bind(address).is_ok() {
+        let address = SocketAddr::from(([127, 0, 0, 1], NEXT.fetch_add(1, Ordering::Relaxed)));
+        if TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok() {
             return address;
         }
     }
