@@ -269,6 +269,15 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_server_has_a_time_limit_for_lost_clients() {
+        let database = TestDatabase::create().await;
+        let client = database.pool().client().await.unwrap();
+        // `SHOW` returns zero on a Unix socket.
+        let query = "SELECT reset_val FROM pg_settings WHERE name = 'tcp_user_timeout'";
+        assert_eq!(client.query_one(query, &[]).await.unwrap().get::<_, &str>(0), "30000");
+    }
+
+    #[tokio::test]
     async fn prepared_statements_are_limited() {
         let database = TestDatabase::create().await;
         let pool = Pool::new(database.settings(), 1).unwrap();

@@ -12,6 +12,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for the acknowledgement of sent data, which detects a primary that has lost its
 /// power.
 const SILENCE: Duration = Duration::from_secs(6);
+/// The server's time limit for the acknowledgement of a response. TCP sends no keepalives while it retransmits, so a
+/// client that loses power in a transaction would otherwise keep its locks for 15 minutes.
+const CLIENT_SILENCE: Duration = Duration::from_secs(30);
 /// Time limit for a statement, which the server enforces.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -71,7 +74,11 @@ impl Settings {
 
     fn new(mut config: tokio_postgres::Config) -> Self {
         // Compiling a query with many subqueries takes seconds, where running it takes milliseconds.
-        let ours = format!("-c jit=off -c statement_timeout={}", STATEMENT_TIMEOUT.as_millis());
+        let ours = format!(
+            "-c jit=off -c statement_timeout={} -c tcp_user_timeout={}",
+            STATEMENT_TIMEOUT.as_millis(),
+            CLIENT_SILENCE.as_millis()
+        );
         let options = match config.get_options() {
             Some(own) => format!("{own} {ours}"),
             None => ours,
