@@ -34,7 +34,8 @@ pub(crate) async fn save<T: Send + Sync + 'static>(
             changed = state.changed() => changed.is_err(),
             () = tasks.stopping() => true,
         };
-        if stopping && !state.has_changed().unwrap_or(false) {
+        // Unlike the receiver, a borrowed value also reports a change after the sender is gone.
+        if stopping && !state.borrow().has_changed() {
             return;
         }
         let newest = state.borrow_and_update().clone();
@@ -102,4 +103,25 @@ async fn fetch(url: &str) -> Result<Bytes, Box<dyn std::error::Error + Send + Sy
     let client = client.build()?;
     let response = client.send(kit_http::Request::get(&path)).await?;
     Ok(response.bytes().await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_last_state_is_saved_after_its_sender_is_gone() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = Disk::open(dir.path()).unwrap();
+        // The order in which the change and the stop are noticed is random.
+        for round in 0..16 {
+            let (sender, receiver) = watch::channel(Arc::new(0));
+            sender.send_replace(Arc::new(round));
+            drop(sender);
+            let tasks = Tasks::root("test");
+            tasks.stop();
+            save(disk.clone(), "page", receiver, |disk, it| disk.save_page(&[*it]), tasks).await;
+            assert_eq!(disk.load().page, Some(vec![round]));
+        }
+    }
 }
