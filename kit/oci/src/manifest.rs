@@ -136,7 +136,7 @@ pub struct Index {
 /// An index without an image for the host.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the image is not available for {wanted}, only for {}: use another image or tag, or build it with `--platform {wanted}`",
+    "the image is not available for {wanted}, only for {}: use another image or tag, or build it with `docker build --platform {wanted}`",
     listed(.offered)
 )]
 pub struct NoPlatform {
@@ -159,10 +159,15 @@ impl Index {
         }
     }
 
-    /// Selects the first manifest for the host's platform, or the only manifest if it has no platform.
+    /// Selects the manifest for the host's platform, or the only manifest if it has no platform.
+    ///
+    /// Of several variants it takes the host's, or else the lowest: `amd64/v3` crashes on older CPUs.
     pub fn choose(&self, host: &Platform) -> Result<&Descriptor, NoPlatform> {
-        let runs = |one: &&Descriptor| one.platform.as_ref().is_some_and(|it| it.runs_on(host));
-        if let Some(found) = self.manifests.iter().find(runs) {
+        let candidates = self.manifests.iter().filter_map(|one| {
+            let variant = &one.platform.as_ref().filter(|it| it.runs_on(host))?.variant;
+            Some(((*variant != host.variant, variant), one))
+        });
+        if let Some((_, found)) = candidates.min_by_key(|(rank, _)| *rank) {
             return Ok(found);
         }
         match self.manifests.as_slice() {
@@ -293,10 +298,28 @@ mod tests {
         let index = Index::new(["amd64", "unknown", "s390x"].map(image).into());
         let error = index.choose(&host).unwrap_err().to_string();
         let want = "the image is not available for linux/arm64, only for linux/amd64, linux/s390x: \
-                    use another image or tag, or build it with `--platform linux/arm64`";
+                    use another image or tag, or build it with `docker build --platform linux/arm64`";
         assert_eq!(error, want);
         let nameless = Index::new(vec![Descriptor::from_bytes(OCI_MANIFEST, b"x")]);
         assert!(nameless.choose(&host).is_ok());
+    }
+
+    #[test]
+    fn the_lowest_variant_is_chosen_under_either_name() {
+        let platform = |architecture: &str, variant: &str| Platform {
+            architecture: architecture.to_owned(),
+            os: "linux".to_owned(),
+            variant: variant.to_owned(),
+        };
+        let offered = [("amd64", "v3"), ("amd64", "v2"), ("arm", "v7"), ("aarch64", "v8")];
+        let entries = offered.map(|(name, variant)| Descriptor {
+            platform: Some(platform(name, variant)),
+            ..image(name)
+        });
+        let index = Index::new(entries.into());
+        for (name, variant, at) in [("amd64", "", 1), ("x86_64", "v3", 0), ("arm64", "", 3)] {
+            assert_eq!(index.choose(&platform(name, variant)), Ok(&index.manifests[at]));
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Image platforms, with Go's names for architectures and operating systems.
 
+use kit_artifact::Architecture;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::null_as_default;
@@ -34,9 +35,17 @@ impl Platform {
         }
     }
 
-    /// Whether images for `self` run on `host`. Variants are ignored: each supported architecture has only one.
+    /// Whether images for `self` run on `host`. Variants are ignored.
     pub fn runs_on(&self, host: &Self) -> bool {
-        self.architecture == host.architecture && self.os == host.os
+        self.normalized_architecture() == host.normalized_architecture() && self.os == host.os
+    }
+
+    /// Like Docker, reads `x86_64` as `amd64` and `aarch64` as `arm64`.
+    fn normalized_architecture(&self) -> &str {
+        match self.architecture.parse::<Architecture>() {
+            Ok(known) => known.as_str(),
+            Err(_) => &self.architecture,
+        }
     }
 }
 
