@@ -95,11 +95,14 @@ impl Image {
             ));
         }
         if !config.platform.runs_on(platform) {
-            return Err(Error::msg(format!(
-                "the image is built for {}, but the cluster runs {platform}",
-                config.platform
-            ))
-            .hint(format!("build it with `--platform {platform}`")));
+            let built = &config.platform;
+            let text = format!("the image is built for {built}, but the cluster runs {platform}");
+            return Err(Error::msg(text).hint(match source {
+                Source::Archive(_) => local_platform_hint(platform),
+                Source::Registry(_) => format!(
+                    "use another image or tag, or build it with `docker build --platform {platform}`"
+                ),
+            }));
         }
         Ok(Self { document, manifest, config_document, config, source })
     }
@@ -122,6 +125,13 @@ impl Image {
             Source::Registry(registry) => registry.open_blob(&layer.digest).await,
         }
     }
+}
+
+/// Docker builds and pulls only its own machine's platform by default.
+fn local_platform_hint(platform: &Platform) -> String {
+    format!(
+        "get it with `docker build --platform {platform}` or `docker pull --platform {platform}`"
+    )
 }
 
 enum Step {

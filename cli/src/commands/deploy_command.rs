@@ -174,10 +174,14 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
         return Err(Error::msg(format!("cannot deploy with --no-web: {name} has web jobs"))
             .hint("stop them with `flynn scale web=0`, deploy, then run `flynn scale worker=1`"));
     }
-    let platform = match platform {
-        Some(given) => given,
-        None => cluster_platform(&controller).await?,
-    };
+    let native = cluster_platform(&controller).await?;
+    if let Some(given) = platform.as_ref().filter(|given| !given.runs_on(&native)) {
+        let text = format!("cannot deploy with --platform {given}: the cluster runs {native}");
+        return Err(
+            Error::msg(text).hint(format!("omit the option, and use an image for {native}"))
+        );
+    }
+    let platform = platform.unwrap_or(native);
     let (mut image, place) = Image::find(reference, &platform, context.environment).await?;
     context.stderr(format!("Deploying {reference} from {place}"))?;
     let artifact = push(&cluster, &controller, &app, &mut image, context).await?;

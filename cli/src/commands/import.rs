@@ -160,13 +160,15 @@ impl Import {
             archive::volumes::import(&self.controller, owner, &self.parts, context).await?;
         }
         let name = &self.app.name;
-        if let Some(mismatch) = mismatch {
+        if let Some(ArchitectureMismatch { built, cluster }) = mismatch {
             // The jobs stay pending, and the next build gets their counts and settings.
             self.controller.set_app_release(name, &release).await?;
             let formation = Formation { processes: Some(counts), ..Formation::default() };
             self.controller.put_formation(name, &release, &formation).await?;
+            // An export has no source, so `flynn redeploy --rebuild` cannot help.
             context.stderr(format!(
-                "warning: {name} has its settings and data, but is not started, because {mismatch}"
+                "warning: {name} has its settings and data, but is not started: it is built for {built}, and the \
+                 cluster runs {cluster}\nhint: deploy it again with `git push`, or deploy an image for linux/{cluster}"
             ))?;
         } else {
             deploy::first(&self.controller, name, &release, &counts, context).await?;

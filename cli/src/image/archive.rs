@@ -9,8 +9,8 @@ use std::path::{Component, Path, PathBuf};
 use flate2::read::MultiGzDecoder;
 use futures_util::StreamExt as _;
 use kit_oci::{
-    Compression, Descriptor, Digest, MAX_DOCUMENT, Manifest, OCI_CONFIG, OCI_LAYER, OCI_LAYER_GZIP,
-    OCI_LAYER_ZSTD, Platform,
+    Compression, Descriptor, Digest, ImageConfig, MAX_DOCUMENT, Manifest, OCI_CONFIG, OCI_LAYER,
+    OCI_LAYER_GZIP, OCI_LAYER_ZSTD, Platform,
 };
 use serde::Deserialize;
 use tempfile::{NamedTempFile, TempPath};
@@ -18,7 +18,7 @@ use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
 use tokio_util::io::ReaderStream;
 
 use super::layout::blob_name;
-use super::{Blob, Image, MAX_INDEXES, Source, Step, follow};
+use super::{Blob, Image, MAX_INDEXES, Source, Step, follow, local_platform_hint};
 use crate::error::Error;
 
 /// The maximum number of entries. An image has a few per layer.
@@ -119,6 +119,11 @@ impl Archive {
                 .hint("save only the image that you want to deploy"));
         };
         let config = self.read(&saved.config)?;
+        // Docker lists one platform of a multi-platform image here. The others are only in the index.
+        let is_other = ImageConfig::parse(&config).is_ok_and(|it| !it.platform.runs_on(platform));
+        if is_other && self.files.find(LAYOUT_INDEX).is_some() {
+            return self.into_layout_image(platform);
+        }
         let layers: Result<Vec<_>, _> = saved.layers.iter().map(|name| self.layer(name)).collect();
         let manifest = Manifest::new(Descriptor::from_bytes(OCI_CONFIG, &config), layers?);
         let document = serde_json::to_vec(&manifest);
@@ -146,6 +151,12 @@ impl Archive {
         let mut document = self.read(LAYOUT_INDEX)?;
         for _ in 0..MAX_INDEXES {
             match follow(&document, "", platform)? {
+                // An index also names the platforms that were not pulled.
+                Step::Next(digest) if self.files.find(&blob_name(&digest)).is_none() => {
+                    let name = &self.name;
+                    let text = format!("{name} has no image for {platform}: {digest} is missing");
+                    return Err(Error::msg(text).hint(local_platform_hint(platform)));
+                }
                 Step::Next(digest) => document = self.read_blob(&digest)?,
                 Step::Image(manifest) => {
                     let config = self.read_blob(&manifest.config.digest)?;
@@ -322,6 +333,40 @@ mod tests {
         assert_eq!(parts["a/layer.tar"].digest().unwrap(), Digest::sha256(b"bytes"));
         let error = Archive::open(&path).unwrap().into_image(&Platform::host()).unwrap_err();
         assert!(error.to_string().contains("contains no image"), "{error}");
+    }
+
+    #[test]
+    fn a_saved_image_is_selected_from_all_its_platforms() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::create_dir_all(dir.path().join("blobs/sha256")).unwrap();
+        let write =
+            |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
+        let store = |media_type: &str, bytes: &[u8]| {
+            let descriptor = Descriptor::from_bytes(media_type, bytes);
+            write(&blob_name(&descriptor.digest), bytes);
+            descriptor
+        };
+        let platforms = ["arm64", "amd64"]
+            .map(|name| Platform { architecture: name.to_owned(), ..Platform::host() });
+        let [(arm_config, arm), (_, amd)] = platforms.clone().map(|platform| {
+            let config = store(OCI_CONFIG, &serde_json::to_vec(&platform).unwrap());
+            let manifest = serde_json::to_vec(&Manifest::new(config.clone(), vec![])).unwrap();
+            let stored = store(kit_oci::OCI_MANIFEST, &manifest);
+            (config, Descriptor { platform: Some(platform), ..stored })
+        });
+        let index = kit_oci::Index::new(vec![arm, amd.clone()]);
+        write(LAYOUT_INDEX, &serde_json::to_vec(&index).unwrap());
+        let saved = serde_json::json!([{"Config": blob_name(&arm_config.digest), "Layers": []}]);
+        write(SAVED_IMAGES, saved.to_string().as_bytes());
+        let open = |platform: &Platform| Archive::open(dir.path()).unwrap().into_image(platform);
+        for platform in &platforms {
+            assert_eq!(&open(platform).unwrap().config.platform, platform);
+        }
+
+        std::fs::remove_file(dir.path().join(blob_name(&amd.digest))).unwrap();
+        let error = open(&platforms[1]).unwrap_err().to_string();
+        assert!(error.contains("has no image for linux/amd64"), "{error}");
+        assert!(error.contains("docker pull --platform linux/amd64"), "{error}");
     }
 
     #[test]

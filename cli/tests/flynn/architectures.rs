@@ -35,7 +35,8 @@ async fn a_foreign_release_keeps_its_settings_and_counts_until_it_is_replaced() 
 
     demo.succeeds("-a old export --no-volumes -f e.tar").await;
     let output = demo.succeeds("import -f e.tar -n copy").await;
-    assert!(output.err.contains(MISMATCH), "{output:?}");
+    let warning = "copy has its settings and data, but is not started: it is built for arm64";
+    assert!(output.err.contains(warning) && !output.err.contains("--rebuild"), "{output:?}");
     assert_eq!(demo.env("copy").await["A"], "1");
     assert_eq!(web_count(&demo, "copy").await, 2);
 

@@ -115,6 +115,7 @@ async fn an_image_of_a_registry_is_pinned_and_started() {
         let put = format!("PUT /upload/1?state=x&digest={}", digest.replace(':', "%3A"));
         demo.proxy.answer_status(&put, 201, "");
     }
+    demo.proxy.answer("GET /domain", r#"{"architecture": "arm64"}"#);
     demo.user.environment.path = None;
     let image = format!("{}/shop/web:1", registry.host);
     let login = format!(r#"{{"auths": {{"{}": {{"auth": "bWU6cHc="}}}}}}"#, registry.host);
@@ -177,6 +178,6 @@ async fn unavailable_images_are_explained() {
         assert!(error.contains(want), "{image}: {error}");
     }
     let other = user.flynn("-a demo deploy --platform linux/s390x --image img:1").await;
-    assert!(other.err.contains("the image is built for linux/amd64"), "{other:?}");
+    assert!(other.err.contains("--platform linux/s390x: the cluster runs linux/"), "{other:?}");
     demo.assert_unchanged();
 }
