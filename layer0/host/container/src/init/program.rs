@@ -83,8 +83,11 @@ pub(super) fn execute(args: &[String], env: &[(String, String)]) -> String {
     match (lookup::find(name, env), arguments(args, env)) {
         (Ok(path), Ok((args, env))) => {
             let error = sys::exec_path(&path, &args, &env);
-            let is_missing = error.kind() == io::ErrorKind::NotFound;
-            let cause = if is_missing { missing_interpreter(&path) } else { String::new() };
+            let cause = match error.raw_os_error() {
+                Some(libc::ENOENT) => missing_interpreter(&path),
+                Some(libc::ENOEXEC) => invalid_format(&path),
+                _ => String::new(),
+            };
             format!("exec: {name:?}: {}{cause}", plain_error(&error))
         }
         (Err(error), _) => error,
@@ -114,6 +117,19 @@ fn missing_interpreter(path: &std::ffi::CStr) -> String {
     }
     let interpreter: String = line.trim().chars().take(100).collect();
     format!(" (the script's interpreter {interpreter:?} is missing)")
+}
+
+/// Explains "exec format error".
+fn invalid_format(path: &std::ffi::CStr) -> String {
+    let platform = kit_oci::Platform::host();
+    if pid1::read_script(path).is_some() {
+        return format!(
+            " (the script's interpreter is not an executable for {platform}: use an image for that platform)"
+        );
+    }
+    format!(
+        " (the file is not an executable for {platform}: build it for that platform, or add a #! line if it is a script)"
+    )
 }
 
 fn prepare(config: &InitConfig, stdio: &Stdio) -> io::Result<()> {
@@ -156,4 +172,21 @@ fn arguments(
     let args = args.iter().map(|arg| CString::new(arg.as_str())).collect::<Result<_, _>>()?;
     let env = env.iter().map(|(key, value)| CString::new(format!("{key}={value}")));
     Ok((args, env.collect::<Result<_, _>>()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_invalid_format_names_the_platform() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let path = CString::new(file.path().to_str().unwrap()).unwrap();
+        for (content, subject) in [("\x7fELF", "file"), ("#!/bin/sh\n", "script's interpreter")] {
+            std::fs::write(file.path(), content).unwrap();
+            let cause = invalid_format(&path);
+            let want = format!(" (the {subject} is not an executable for linux/");
+            assert!(cause.starts_with(&want), "{cause}");
+        }
+    }
 }

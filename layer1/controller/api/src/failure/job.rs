@@ -12,6 +12,8 @@ use crate::{META_IMAGE, Release, ResourceKind};
 pub const OUT_OF_MEMORY: &str = "out of memory (limit ";
 /// The same for a command that cannot be executed.
 const NOT_EXECUTED: &str = "exec: \"";
+/// In lowercase: what the kernel and the dynamic loader report for a file of another platform.
+const INVALID_FORMAT: [&str; 2] = ["exec format error", "invalid elf header"];
 /// The last lines that are kept, after the error messages that precede them.
 const LINES: usize = 15;
 /// The exit statuses of a shell that cannot run a command, and those of a job that was stopped.
@@ -93,6 +95,7 @@ impl FailedJob<'_> {
         let failure = self
             .wrong_address()
             .or_else(|| self.out_of_memory())
+            .or_else(|| self.foreign_executable())
             .or_else(|| self.missing_command())
             .or_else(|| self.missing_variables())
             .or_else(|| self.local_database())
@@ -136,6 +139,17 @@ impl FailedJob<'_> {
         let hint = "raise the memory limit, or check the app for a leak";
         let limit = limit.and_then(|limit| u64::try_from(limit).ok());
         Some(Failure { limit, ..Failure::new(FailureKind::OutOfMemory, summary, hint) })
+    }
+
+    fn foreign_executable(&self) -> Option<Failure> {
+        let is_invalid = |text: &str| {
+            let lower = text.to_lowercase();
+            INVALID_FORMAT.iter().any(|phrase| lower.contains(phrase))
+        };
+        let summary = if is_invalid(self.reason) { self.reason } else { self.line(is_invalid)? };
+        let hint = "a file is built for another operating system or CPU architecture, or a script has no #! line. \
+             Build images for the cluster's platform, and do not commit or copy executables or node_modules";
+        Some(Failure::new(FailureKind::Crash, summary, hint))
     }
 
     fn missing_command(&self) -> Option<Failure> {
@@ -259,6 +273,19 @@ mod tests {
             ("it exited with status 0", 0, "done", Kind::NotStarted),
         ] {
             assert_eq!(diagnose(reason, status, output).kind, kind, "{reason} {output}");
+        }
+    }
+
+    #[test]
+    fn executables_of_another_platform_are_recognized() {
+        for (reason, status, output) in [
+            ("exec: \"/bin/web\": exec format error", 1, ""),
+            ("", 126, "bash: ./web: cannot execute binary file: Exec format error"),
+            ("", 1, "Error: /app/node_modules/bcrypt/bcrypt_lib.node: invalid ELF header"),
+        ] {
+            let failure = diagnose(reason, status, output);
+            assert_eq!(failure.kind, FailureKind::Crash);
+            assert!(failure.hint.contains("CPU architecture"), "{failure:?}");
         }
     }
 
