@@ -31,6 +31,7 @@ client_platform() {
     Linux:aarch64 | Linux:arm64) echo linux_arm64 ;;
     Darwin:x86_64) echo darwin_amd64 ;;
     Darwin:arm64) echo darwin_arm64 ;;
+    Linux:*) fail "there is no client for Linux on $(uname -m)" 'use a 64-bit system on amd64 or arm64' ;;
     *) fail "this script has no client for $(uname -s) on $(uname -m)" \
       "for Windows, download $release_url/$release_version/flynn_${release_version}_windows_amd64.exe" ;;
   esac
@@ -74,6 +75,8 @@ check_system() {
   case $(uname -s):$(command -v apt-get >/dev/null && dpkg --print-architecture) in
     Linux:amd64) ;;
     Linux:arm64) echo 'warning: arm64 servers are experimental' >&2 ;;
+    Linux:armhf | Linux:armel | Linux:i386)
+      fail "this is a 32-bit system ($(dpkg --print-architecture))" 'install the 64-bit version of the operating system' ;;
     *) fail 'a server requires Debian or Ubuntu on amd64 or arm64' 'to install the client on this machine, add --client: sh -s -- --client' ;;
   esac
   [ "$(id -u)" = 0 ] || fail 'installing a server requires root' 'use sudo sh instead of sh, or add --client for the client'

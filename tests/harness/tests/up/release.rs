@@ -181,6 +181,18 @@ fn the_install_script_waits_for_apts_lock_in_any_locale() {
     assert!(output.ends_with("waiting for another apt process to finish\nupdated\n"), "{output}");
 }
 
+#[test]
+fn the_install_script_refuses_a_32_bit_system() {
+    const UNAME: &str = r#"[ "$1" = -s ] && echo Linux || echo armv7l"#;
+    let publisher = Publisher(tempfile::tempdir().unwrap());
+    let tools = [("apt-get", ""), ("dpkg", "echo armhf"), ("uname", UNAME)];
+    write_programs(publisher.path("tools"), &tools);
+    publisher.ok(r#"sed '$d' "$REPOSITORY/packaging/install.sh" >functions.sh"#);
+    let call = |name: &str| publisher.shell(&format!("sh -c '. ./functions.sh; {name}'"));
+    assert_refused(&call("check_system"), "this is a 32-bit system (armhf)");
+    assert_refused(&call("client_platform"), "there is no client for Linux on armv7l");
+}
+
 /// Debian 13's apt reports a signature from the future as an invalid one.
 #[test]
 fn a_slow_clock_is_not_reported_as_tampering() {
