@@ -13,7 +13,9 @@ make_system() {
   rm -rf "$root.part"
   mkdir -p "$(dirname "$root")"
   wanted=$(sed -n 's/^Depends: //p' packaging/control | tr -d ,)
-  [ "$architecture" = amd64 ] || mmdebstrap=(script/emulate-arm64 mmdebstrap --mode=root --architectures=arm64 --skip=check/qemu)
+  # shellcheck disable=SC2016 # mmdebstrap expands $1
+  [ "$architecture" = amd64 ] || mmdebstrap=(script/emulate-arm64 mmdebstrap --mode=root --architectures=arm64 --skip=check/qemu
+    --extract-hook='script/native-tools-hook add "$1"' --customize-hook='script/native-tools-hook remove "$1"')
   # shellcheck disable=SC2016 # mmdebstrap expands $1
   "${mmdebstrap[@]}" --quiet --variant=minbase \
     "--include=linux-image-cloud-$architecture,systemd-sysv,udev,curl,ca-certificates,busybox-static,pebble" \

@@ -275,6 +275,8 @@ fn make_base(
     if architecture != Architecture::NATIVE {
         // The check needs arch-test, and accepts only an emulator that is installed on the machine.
         bootstrap.arg(format!("--architectures={architecture}")).arg("--skip=check/qemu");
+        bootstrap.arg(r#"--extract-hook=script/native-tools-hook add "$1""#);
+        bootstrap.arg(r#"--customize-hook=script/native-tools-hook remove "$1""#);
     }
     bootstrap.arg(format!("--include={}", packages.join(",")));
     bootstrap.args(["--aptopt=Apt::Install-Recommends \"false\""]);
