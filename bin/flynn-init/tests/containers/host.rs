@@ -13,7 +13,7 @@ use host_container::protocol::{NetworkSpec, Order, RouterSpec};
 use host_container::{CgroupMode, Cgroups, UsernsSupport, probe};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
 
-use crate::support::{Job, TIMEOUT, example};
+use crate::support::{Job, example, timeout};
 
 /// Creates an empty network namespace with a path that other processes can open.
 pub(crate) fn new_network() -> (File, std::path::PathBuf) {
@@ -136,7 +136,7 @@ fn partitions_have_shares_and_cleaning_up_kills_remaining_processes() {
     job.attach(sleeper.id()).unwrap();
     assert!(!job.is_empty());
     let reaper = std::thread::spawn(move || sleeper.wait().unwrap());
-    trees.sweep(&prefix, TIMEOUT).unwrap();
+    trees.sweep(&prefix, timeout()).unwrap();
     assert!(!reaper.join().unwrap().success());
     assert!(job.dirs().iter().all(|dir| !dir.exists()));
     job.remove(Duration::ZERO).unwrap();

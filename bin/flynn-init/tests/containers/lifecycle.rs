@@ -7,7 +7,7 @@ use std::path::Path;
 use host_container::client::read_exit;
 use host_container::protocol::{Order, State, Stream};
 
-use crate::support::{Job, TIMEOUT, eventually, until_output, until_state};
+use crate::support::{Job, eventually, timeout, until_output, until_state};
 
 #[test]
 fn the_exit_code_is_reported() {
@@ -217,7 +217,7 @@ fn two_hundred_jobs_leave_nothing_behind() {
             assert!(!dir.exists(), "{}", dir.display());
         }
     }
-    let deadline = std::time::Instant::now() + TIMEOUT;
+    let deadline = std::time::Instant::now() + timeout();
     while Census::take() != before {
         assert!(std::time::Instant::now() < deadline, "{before:?} became {:?}", Census::take());
         std::thread::sleep(std::time::Duration::from_millis(10));

@@ -78,7 +78,7 @@ fn output_continues_where_a_lost_client_stopped() {
     });
     drop(client);
     let want = lines(3 * MIB);
-    let rest = match Client::connect(&job.spec.job_dir, crate::support::TIMEOUT) {
+    let rest = match Client::connect(&job.spec.job_dir, crate::support::timeout()) {
         Ok(client) => read_from(client, got.len() as u64),
         Err(_) => job.on_disk().stdout.split_off(got.len()),
     };

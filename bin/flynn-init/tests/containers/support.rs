@@ -17,8 +17,10 @@ use host_container::{Cgroups, Spool, launch};
 use kit_units::Bytes;
 use tempfile::TempDir;
 
-/// Time limit for waits. Only failing tests reach it.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for waits. Only failing tests reach it. In an emulated guest, a job can need a minute to print 1 MiB of lines.
+pub(crate) fn timeout() -> Duration {
+    Duration::from_secs(if std::env::var_os("FLYNN_GUEST").is_some() { 600 } else { 60 })
+}
 
 /// The default capabilities of jobs with a user namespace.
 pub(crate) const CAPABILITIES: [&str; 11] = [
@@ -208,9 +210,9 @@ impl Job {
     }
 
     fn try_connect(&mut self) -> Option<Client> {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + timeout();
         loop {
-            match Client::connect(&self.spec.job_dir, TIMEOUT) {
+            match Client::connect(&self.spec.job_dir, timeout()) {
                 Ok(client) => return Some(client),
                 Err(error) => assert!(Instant::now() < deadline, "connecting: {error}"),
             }
@@ -228,7 +230,7 @@ impl Drop for Job {
             let _ = child.kill();
             let _ = child.wait();
         }
-        let swept = Cgroups::detect().unwrap().sweep(&self.spec.cgroup.prefix, TIMEOUT);
+        let swept = Cgroups::detect().unwrap().sweep(&self.spec.cgroup.prefix, timeout());
         if !std::thread::panicking() {
             swept.unwrap();
         }
@@ -304,7 +306,7 @@ pub(crate) fn until_output(client: &mut Client, text: &str) {
 
 /// Waits until `holds` returns true.
 pub(crate) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + timeout();
     while !holds() {
         assert!(Instant::now() < deadline, "never: {what}");
         std::thread::sleep(Duration::from_millis(2));
