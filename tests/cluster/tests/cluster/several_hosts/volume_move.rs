@@ -22,6 +22,8 @@ use super::note;
 use super::recovery::{EVERYWHERE, find_host, host_with_job, jobs_on, logs, name};
 
 const APP: &str = "ledger";
+/// The app with the Redis database.
+const CACHE: &str = "cache";
 /// How long the workers run between two checks of a move's stage.
 const SLICE: Duration = Duration::from_millis(5);
 /// How many moves may miss a stage before one is caught in it.
@@ -63,12 +65,11 @@ pub(super) async fn survives_a_power_cut(cluster: &mut Cluster) -> anyhow::Resul
 
 /// The long form, on a cluster of one host. The two that it adds run no workers.
 pub(super) async fn survives_power_cuts_and_a_drain(cluster: &mut Cluster) -> anyhow::Result<()> {
-    for _ in 0..2 {
-        let node: &Node = cluster.add().await?;
-        let has =
-            |app: &&str| jobs_on(node).is_ok_and(|all| all.iter().any(|it| name(it).0 == *app));
-        until("the host has joined", async || EVERYWHERE.iter().all(has)).await?;
-    }
+    add_host(cluster).await?;
+    // With three hosts, the database would get three servers.
+    cluster.platform.flynn(&["create", "--remote=", CACHE])?;
+    cluster.platform.flynn(&["-a", CACHE, "resource", "add", "redis"])?;
+    add_host(cluster).await?;
     let ledger = Ledger::deploy(cluster, &json!({"path": "/data", "size": 128 << 20}), 96).await?;
     let stages = [Stage::Copying, Stage::Sealed, Stage::Syncing, Stage::Verified, Stage::Published];
     for stage in stages.into_iter().chain([Stage::Starting]) {
@@ -80,10 +81,18 @@ pub(super) async fn survives_power_cuts_and_a_drain(cluster: &mut Cluster) -> an
     drain(cluster, &ledger).await.context("drain")
 }
 
+async fn add_host(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let node: &Node = cluster.add().await?;
+    let has = |app: &&str| jobs_on(node).is_ok_and(|all| all.iter().any(|it| name(it).0 == *app));
+    until("the host has joined", async || EVERYWHERE.iter().all(has)).await
+}
+
 /// Drains a host that has the app's volume and the only server of a Redis database.
 async fn drain(cluster: &Cluster, ledger: &Ledger) -> anyhow::Result<()> {
     let flynn = |line: &str| {
-        cluster.platform.flynn(&["-a", APP].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
+        cluster
+            .platform
+            .flynn(&["-a", CACHE].into_iter().chain(line.split(' ')).collect::<Vec<_>>())
     };
     let server = || -> anyhow::Result<usize> {
         let status: Value = serde_json::from_str(&flynn("redis status --json")?)?;
@@ -97,13 +106,13 @@ async fn drain(cluster: &Cluster, ledger: &Ledger) -> anyhow::Result<()> {
         sockets.is_ok_and(|sockets| !sockets.stdout.is_empty())
     };
     until("all hosts serve DNS", async || cluster.nodes().all(serves_dns)).await?;
-    flynn("resource add redis")?;
-    flynn("redis redis-cli -- SET k 4711")?;
+    let is_set = async || flynn("redis redis-cli -- SET k 4711").is_ok_and(|it| it.contains("OK"));
+    until("the server accepts writes", is_set).await?;
     let index = server()?;
     ensure!(index > 0, "the server did not start on a less loaded host");
     let host = &node(cluster, index)?.host.id;
     if host_with_job(cluster, APP, "web")? != index {
-        flynn(&format!("volume move --to {host} web:/data"))?;
+        cluster.platform.flynn(&["-a", APP, "volume", "move", "--to", host, "web:/data"])?;
     }
     note(&cluster.operator(&["drain", host, "--move-volumes"])?);
     let left = jobs_on(node(cluster, index)?)?;
