@@ -52,7 +52,8 @@ make_disks() {
 # One CPU: with several, emulated kernels can crash while they patch their own code. Usage: run_guest TIMEOUT_SECONDS
 run_guest() {
   local qemu=(qemu-system-x86_64) console=ttyS0
-  [ "$architecture" = amd64 ] || qemu=(qemu-system-aarch64 -machine virt -cpu cortex-a72) console=ttyAMA0
+  # With -icount, the guest's clock counts instructions. On real time, its requests exceed their timeouts.
+  [ "$architecture" = amd64 ] || qemu=(qemu-system-aarch64 -machine virt -cpu cortex-a72 -icount shift=0) console=ttyAMA0
   timeout "$1" "${qemu[@]}" -accel tcg -m 4096 -display none -monitor none -serial stdio \
     -nic user,model=virtio-net-pci,restrict=on \
     -drive "file=$work/disk,if=virtio,format=raw,cache=unsafe" -drive "file=$work/data,if=virtio,format=raw,cache=unsafe" \
