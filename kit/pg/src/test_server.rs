@@ -20,7 +20,7 @@ use crate::{Migrations, Pool, Settings};
 /// Time limit for the start of the server, long enough for a busy machine.
 const START: Duration = Duration::from_secs(120);
 
-/// The databases of finished tests. Dropped early, their files are never written to the disk.
+/// The databases of finished tests, which are dropped early to free their space.
 static UNUSED: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Adds its database to [`UNUSED`] when it is dropped.
@@ -124,7 +124,10 @@ impl Server {
     fn start() -> Self {
         let bin = programs();
         let owner = owner();
-        let dir = std::env::temp_dir().join(format!("flynn-test-pg-{}", std::process::id()));
+        // On a disk, creating and dropping a database take longer than most tests.
+        let parent =
+            std::env::var_os("FLYNN_SANDBOX_MEMORY").map_or_else(std::env::temp_dir, PathBuf::from);
+        let dir = parent.join(format!("flynn-test-pg-{}", std::process::id()));
         std::fs::create_dir(&dir).expect("a directory for the test server");
         std::fs::set_permissions(&dir, PermissionsExt::from_mode(0o700)).expect("its mode");
         if let Some((uid, gid)) = owner {

@@ -21,6 +21,8 @@ use crate::{command, sweep};
 pub const STATE_ENV: &str = "FLYNN_SANDBOX";
 /// Set inside the sandbox: the prefix of all cgroups.
 pub const PREFIX_ENV: &str = "FLYNN_CGROUP_PREFIX";
+/// Set inside the sandbox: a directory in memory, for files that no test needs on a disk.
+const MEMORY_ENV: &str = "FLYNN_SANDBOX_MEMORY";
 /// The file in the state directory with the process id of the sandbox's init, as seen from outside.
 pub const INIT_PID: &str = "init.pid";
 /// How many seconds the command may take, instead of [`LIMIT`].
@@ -185,12 +187,15 @@ fn init(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     die_with_parent()?;
     let state = PathBuf::from(std::env::var_os(STATE_ENV).context("no state directory")?);
     mount_private_views()?;
+    let memory = state.join("memory");
+    std::fs::create_dir_all(&memory)?;
+    command::run(&["mount", "-t", "tmpfs", "tmpfs", &memory.to_string_lossy()])?;
     command::run(&["ip", "link", "set", "lo", "up"])?;
     std::fs::write(state.join("namespaces-ready"), "")?;
     wait_until_online(&state)?;
     let (program, args) = argv.split_first().context("no command")?;
     let mut command = Command::new(program);
-    command.args(args).env_remove(STAGE_ENV);
+    command.args(args).env_remove(STAGE_ENV).env(MEMORY_ENV, memory);
     command.process_group(0);
     let child = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
     reap_until(libc::pid_t::try_from(child.id())?)
