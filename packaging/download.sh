@@ -128,7 +128,8 @@ configure
 # Without --error-on, a network error is only a warning.
 private apt-get update --error-on=any >"$work/log" 2>&1 || apt_failed 'read the list of releases'
 versions=$(versions_of flynn)
-[ -n "$versions" ] || fail "$url has no release of Flynn for $architecture" 'check the URL of the release source'
+[ -n "$versions" ] || fail "$url has no release of Flynn for $architecture" \
+  "check the URL of the release source; if it is correct, ask its publisher for $architecture packages, or build them with script/package"
 [ -n "$version" ] || version=$(echo "$versions" | head -n 1)
 case $mode in
   --versions) echo "$versions" ;;

@@ -121,6 +121,13 @@ fn a_toolchain_that_is_broken_or_too_old_is_rejected() {
 }
 
 #[test]
+fn a_32_bit_system_is_rejected() {
+    let machine = Machine::with_cargo("1.99.0");
+    machine.program("dpkg", "echo armhf");
+    machine.refuses(&mut machine.up(&[]), "this is a 32-bit system (armhf)");
+}
+
+#[test]
 fn root_is_required() {
     let machine = Machine::with_cargo("1.99.0");
     machine.program("id", "echo 1000");

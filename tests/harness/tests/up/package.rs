@@ -62,6 +62,28 @@ fn a_program_of_another_architecture_is_refused() {
 }
 
 #[test]
+fn the_package_installs_only_on_a_system_of_its_architecture() {
+    let dir = tempfile::tempdir().unwrap();
+    let sums = pack(dir.path(), "out");
+    let mut words = sums.split_whitespace();
+    let package = words.find(|word| word.starts_with("flynn_") && word.ends_with(".deb")).unwrap();
+    let mut unpack = Command::new("dpkg-deb");
+    unpack.arg("--control").arg(Path::new("out").join(package)).current_dir(&dir);
+    assert!(unpack.status().unwrap().success());
+    let path = write_programs(dir.path().join("system"), &[("dpkg", "echo arm64")]);
+    let install = |architecture: &str| {
+        let mut preinst = Command::new(dir.path().join("DEBIAN/preinst"));
+        preinst.arg("install").env("PATH", &path).env("DPKG_MAINTSCRIPT_ARCH", architecture);
+        preinst.output().unwrap()
+    };
+    assert!(install("arm64").status.success());
+    let done = install("amd64");
+    let message = String::from_utf8_lossy(&done.stderr);
+    assert!(!done.status.success(), "{done:?}");
+    assert!(message.contains("is for amd64, but the system is arm64"), "{message}");
+}
+
+#[test]
 fn packages_are_complete_and_reproducible() {
     let dir = tempfile::tempdir().unwrap();
     let sums = pack(dir.path(), "one");

@@ -141,6 +141,13 @@ fn each_architecture_downloads_its_own_packages() {
         "$REPOSITORY/script/apt-repository" list "file://$PWD/apt" | grep -c ^Filename
         ls got/flynn_*"#);
     assert_eq!(files, "2\n1\n4\ngot/flynn_2_arm64.deb\n");
+    let hints = publisher.ok(r#"rm apt/pool/*_arm64.deb
+        export GNUPGHOME=$(echo "$PWD"/g.*)
+        trap 'gpgconf --kill gpg-agent' EXIT
+        "$REPOSITORY/script/apt-repository" write apt </dev/null
+        { ARCHITECTURE=arm64 sh "$REPOSITORY/packaging/download.sh" --newest sources 2>&1 || :; } |
+          grep -c 'ask its publisher for arm64 packages'"#);
+    assert_eq!(hints, "1\n");
 }
 
 #[test]
