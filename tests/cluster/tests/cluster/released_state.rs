@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    DOMAIN, Platform, on_released_platform, on_restored_cluster, on_shared_platform, until,
+    DOMAIN, Platform, on_platform, on_released_platform, on_restored_cluster, until,
 };
 
 use crate::dashboard;
@@ -16,6 +16,11 @@ const OLD_JOB_NETWORK: &str = "100.100.";
 const JOB_NETWORK: &str = "10.57.";
 /// The variable `GREETING` of the app `shop`.
 const SECRET: &str = "it's kept";
+/// The readable variables of the app `shop` of 1e8f4147: its own, a shared one and a reference.
+const READABLE: [&str; 3] =
+    ["GREETING=it's kept", "SMTP_URL=smtp://mail.example.com", "BANNER=it's kept!"];
+/// Its write-only variables: its own and a shared one.
+const WRITE_ONLY: [&str; 2] = ["API_KEY=own hidden value", "TOKEN=shared hidden value"];
 
 /// A file of `tests/data`.
 fn data(name: &str) -> PathBuf {
@@ -70,6 +75,27 @@ fn a_backup_and_an_export_of_65511c8a_restore_with_a_stale_trigger_and_a_resized
 }
 
 #[test]
+fn a_platform_of_1e8f4147_starts_and_is_updated() {
+    on_released_platform(&data("1e8f4147/platform.tar.xz"), async |platform| {
+        until_controller(&platform).await?;
+        update(&platform, &["--restart-database"])?;
+        check_secrets_and_project(&platform).await
+    });
+}
+
+#[test]
+fn a_backup_and_an_export_of_1e8f4147_restore() {
+    let (backup, export) = (data("1e8f4147/backup.tar"), data("1e8f4147/export.tar"));
+    on_restored_cluster("keysbackup", 1, &backup.to_string_lossy(), async |cluster| {
+        let platform = &cluster.platform;
+        check_secrets_and_project(platform).await?;
+        platform.flynn(&["import", "--name", "imported", "--file", &export.to_string_lossy()])?;
+        // An export leaves out write-only variables.
+        check_shop(platform, "imported", &READABLE).await
+    });
+}
+
+#[test]
 fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
     let backup = data("0d0a3d3/backup.tar");
     on_restored_cluster("oldbackup", 1, &backup.to_string_lossy(), async |cluster| {
@@ -87,7 +113,7 @@ fn a_backup_of_0d0a3d3_restores_with_a_row_that_violates_its_check() {
 
 #[test]
 fn an_export_of_0d0a3d3_is_imported() {
-    on_shared_platform(async |platform| {
+    on_platform("oldexport", async |platform| {
         let export = data("0d0a3d3/export.tar");
         platform.flynn(&["import", "--name", "oldshop", "--file", &export.to_string_lossy()])?;
         let counts = "SELECT count(*), (SELECT count(*) FROM offers) FROM orders";
@@ -184,4 +210,59 @@ async fn check_fixture_apps(platform: &Platform, network: &str) -> anyhow::Resul
     let subnet = platform.node.client.status().await?.network.context("no network")?.subnet;
     ensure!(subnet.starts_with(network), "the job network changed: {subnet}");
     Ok(())
+}
+
+/// The apps, the team's variables and the compose project of 1e8f4147.
+async fn check_secrets_and_project(platform: &Platform) -> anyhow::Result<()> {
+    until_encrypted(platform).await?;
+    let shared = platform.flynn(&["env", "shared", "--team", "sales", "get", "SMTP_URL"])?;
+    ensure!(shared == "smtp://mail.example.com\n", "{shared}");
+    // The new job gets its variables from the controller, not from the host's record of an earlier job.
+    platform.flynn(&["-a", "shop", "env", "set", "--shared", "COPY=TOKEN"])?;
+    let variables = [&READABLE[..], &WRITE_ONLY, &["COPY=shared hidden value"]].concat();
+    check_shop(platform, "shop", &variables).await?;
+    let listed = platform.flynn(&["-a", "shop", "env"])?;
+    ensure!(listed.contains("API_KEY=") && !listed.contains("hidden value"), "{listed}");
+    let dump = platform.sql("controller", "\\! pg_dump --data-only")?;
+    ensure!(dump.contains("COPY public.releases"), "the dump has no releases");
+    for secret in [SECRET, "hidden value", "mail.example.com", "project secret"] {
+        ensure!(!dump.contains(secret), "{secret:?} is stored as plaintext");
+    }
+
+    until_file(platform, "stack-web", "/etc/app.conf", "second revision\n").await?;
+    platform.flynn(&["compose", "-p", "stack", "rollback", "--yes"])?;
+    until_file(platform, "stack-web", "/etc/app.conf", "first revision\n").await?;
+    until_file(platform, "stack-web", "/uploads/note", "from the project\n").await?;
+    until_variables(platform, "stack-web", &["PASSWORD=project secret"]).await
+}
+
+/// The variables, rows and files of the app `shop` of 1e8f4147, or of a copy.
+async fn check_shop(platform: &Platform, app: &str, variables: &[&str]) -> anyhow::Result<()> {
+    until_variables(platform, app, variables).await?;
+    let numbers: Vec<_> = (1..=1000).map(|number| number.to_string()).collect();
+    let numbers = numbers.join("\n");
+    let rows = platform.sql(app, "SELECT n FROM orders ORDER BY n")?;
+    ensure!(rows == numbers, "the rows of {app}: {rows}");
+    until_file(platform, app, "/data/numbers", &format!("{numbers}\n")).await?;
+    until_file(platform, app, "/data/notes/first", "kept\n").await
+}
+
+/// A file in a job of 1e8f4147's apps, which serve their file systems.
+fn fetch_file(platform: &Platform, app: &str, path: &str) -> anyhow::Result<String> {
+    platform.fetch(&format!("http://{app}.{DOMAIN}{path}"))
+}
+
+async fn until_file(platform: &Platform, app: &str, path: &str, text: &str) -> anyhow::Result<()> {
+    let file = || fetch_file(platform, app, path);
+    let is_equal = async || file().is_ok_and(|file| file == text);
+    let served = until(&format!("{app} serves {path}"), is_equal).await;
+    served.with_context(|| format!("{:?}", file()))
+}
+
+/// Waits until the app's job has all these variables, given as `NAME=VALUE`.
+async fn until_variables(platform: &Platform, app: &str, wanted: &[&str]) -> anyhow::Result<()> {
+    let environ = || fetch_file(platform, app, "/proc/self/environ");
+    let has_all = |all: String| wanted.iter().all(|one| all.split('\0').any(|it| it == *one));
+    let set = until(&format!("{app} has {wanted:?}"), async || environ().is_ok_and(has_all)).await;
+    set.with_context(|| format!("{:?}", environ()))
 }
