@@ -112,6 +112,26 @@ fn purging_a_deleted_data_directory_allows_a_new_platform() {
 }
 
 #[test]
+fn down_refuses_a_host_that_was_installed_from_a_package() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path().canonicalize().unwrap();
+    let (data, marker) = (dir.join("data"), dir.join("host.data-dir"));
+    std::fs::create_dir(&data).unwrap();
+    std::fs::write(data.join("host.redb"), "").unwrap();
+    std::fs::write(&marker, format!("{}\n", data.display())).unwrap();
+    let teardown = format!("flynn-host teardown --data-dir {}", data.display());
+    let purge = format!("{teardown} && rm -r {}", data.display());
+    for (options, remedy) in [(&[][..], teardown), (&["--purge"], purge)] {
+        let mut down = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../script/down"));
+        down.args(options).arg("--data-dir").arg(&data);
+        let done = down.env("FLYNN_HOST_CONFIG", dir.join("host.json")).output().unwrap();
+        let stderr = String::from_utf8_lossy(&done.stderr);
+        assert!(!done.status.success() && stderr.trim_end().ends_with(&remedy), "{done:?}");
+        assert!(data.join("host.redb").exists() && marker.exists(), "{options:?}");
+    }
+}
+
+#[test]
 fn a_toolchain_that_is_broken_or_too_old_is_rejected() {
     let old = Machine::with_cargo("1.80.1");
     old.refuses(&mut old.up(&[]), "found Rust 1.80, but 1.95 or newer is required");
