@@ -15,10 +15,11 @@ const MAX_FIELDS: usize = 100;
 
 /// The fields of a posted form whose origin and token have been checked.
 #[derive(Clone, Default)]
-pub(crate) struct Fields(Arc<[(String, String)]>);
+#[expect(missing_debug_implementations, reason = "forms contain passwords")]
+pub struct Fields(Arc<[(String, String)]>);
 
 impl Fields {
-    pub(crate) fn decode(body: &[u8]) -> Result<Self> {
+    pub fn decode(body: &[u8]) -> Result<Self> {
         if body.split(|byte| *byte == b'&').nth(MAX_FIELDS).is_some() {
             return Err(Error::invalid("The form has too many fields."));
         }

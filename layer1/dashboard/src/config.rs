@@ -61,13 +61,13 @@ impl Config {
     }
 
     /// The only origin that may send forms to this host, so that a former one has no say at the current one.
-    pub(crate) fn origin_at(&self, host: &str) -> &str {
+    pub fn origin_at(&self, host: &str) -> &str {
         let is_at_host = |it: &&String| it.split_once("://").is_some_and(|(_, own)| own == host);
         self.former_origins.iter().find(is_at_host).unwrap_or(&self.origin)
     }
 }
 
-fn origin(url: &str) -> Option<String> {
+pub fn origin(url: &str) -> Option<String> {
     let url: Uri = url.to_ascii_lowercase().parse().ok()?;
     let (scheme, host) = (url.scheme_str()?, url.host()?);
     let default_port = match scheme {
@@ -79,36 +79,4 @@ fn origin(url: &str) -> Option<String> {
         Some(port) => format!("{scheme}://{host}:{port}"),
         None => format!("{scheme}://{host}"),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn a_former_origin_counts_only_at_its_own_host() {
-        let config = super::Config::from_env(|name| match name {
-            "DASHBOARD_URL" => Some("https://d.new.test".to_owned()),
-            "FORMER_DOMAIN_2" => Some("old.test".to_owned()),
-            "FORMER_DASHBOARD_URL_2" => Some("https://d.old.test:8443/".to_owned()),
-            "FORMER_DASHBOARD_URL_3" => Some("https://d.retired.test".to_owned()),
-            _ => None,
-        });
-        let config = config.unwrap();
-        assert_eq!(config.origin_at("d.old.test:8443"), "https://d.old.test:8443");
-        for host in ["d.new.test", "d.old.test", "d.retired.test", ""] {
-            assert_eq!(config.origin_at(host), "https://d.new.test");
-        }
-    }
-
-    #[test]
-    fn the_origin_is_written_as_browsers_send_it() {
-        for (url, want) in [
-            ("https://Dashboard.Example.com:443/", Some("https://dashboard.example.com")),
-            ("https://dashboard.example.com:8443", Some("https://dashboard.example.com:8443")),
-            ("https://example.com/dashboard", None),
-            ("dashboard.example.com", None),
-            ("", None),
-        ] {
-            assert_eq!(super::origin(url).as_deref(), want, "{url}");
-        }
-    }
 }

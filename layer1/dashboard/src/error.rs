@@ -11,7 +11,7 @@ use kit_http::ClientError;
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 #[derive(Clone, Debug)]
-pub(crate) enum Error {
+pub enum Error {
     /// There is no valid session.
     LoginRequired,
     /// The visitor's input is invalid. The message appears at the field if the form has it.
@@ -46,7 +46,7 @@ impl Error {
         }
     }
 
-    pub(crate) fn field_name(&self) -> Option<&str> {
+    pub fn field_name(&self) -> Option<&str> {
         match self {
             Self::Invalid { field, .. } => field.as_deref(),
             Self::Controller(error) => error.api()?.detail.as_ref()?.get("field")?.as_str(),

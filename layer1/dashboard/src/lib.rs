@@ -10,8 +10,8 @@ mod cookies;
 mod dispatch;
 mod error;
 mod form_body;
-#[cfg(test)]
-mod limit_tests;
+#[doc(hidden)]
+pub mod internals;
 mod navigation;
 mod page;
 mod pages;

@@ -3,30 +3,33 @@
 use controller_api::Role::{self, Admin, ClusterAdmin, Deployer, Viewer};
 
 /// What the layout shows around a page.
-pub(crate) struct Navigation {
-    pub(crate) groups: Vec<Group>,
+#[derive(Debug)]
+pub struct Navigation {
+    pub groups: Vec<Group>,
     /// The current section's pages; none if the visitor may see only one.
-    pub(crate) tabs: Vec<Link>,
+    pub tabs: Vec<Link>,
     /// The label of the current section.
     pub(crate) section: &'static str,
     /// The manual's page about the current one.
-    pub(crate) help: String,
+    pub help: String,
     /// The path below an app that the app switcher opens. Every role may see it.
-    pub(crate) switch_to: &'static str,
+    pub switch_to: &'static str,
 }
 
-pub(crate) struct Group {
+#[derive(Debug)]
+pub struct Group {
     /// Empty for the first group.
     pub(crate) title: &'static str,
-    pub(crate) links: Vec<Link>,
+    pub links: Vec<Link>,
 }
 
-pub(crate) struct Link {
-    pub(crate) path: String,
-    pub(crate) label: &'static str,
+#[derive(Debug)]
+pub struct Link {
+    pub path: String,
+    pub label: &'static str,
     /// A symbol of `assets/icons.svg`.
     pub(crate) icon: &'static str,
-    pub(crate) is_current: bool,
+    pub is_current: bool,
 }
 
 /// A page and those below it: the path, the tab's label, the required role, and the manual's page.
@@ -37,7 +40,7 @@ type Section = (&'static str, &'static str, &'static [Tab]);
 type Table = &'static [(&'static str, &'static [Section])];
 
 #[rustfmt::skip]
-const GLOBAL: Table = &[
+pub const GLOBAL: Table = &[
     ("", &[
         ("Apps", "apps", &[("/", "", Viewer, "guide/dashboard")]),
         ("Projects", "box", &[("/projects", "", Viewer, "guide/compose")]),
@@ -66,7 +69,7 @@ const GLOBAL: Table = &[
 ];
 
 #[rustfmt::skip]
-const APP: Table = &[
+pub const APP: Table = &[
     ("", &[
         ("Overview", "apps", &[("", "", Viewer, "guide/jobs")]),
         ("Deployments", "deploy", &[
@@ -100,7 +103,7 @@ const APP: Table = &[
 ];
 
 /// The manual's pages for paths that differ from their tab's. An app's paths are relative to the app.
-const HELP: &[(&str, &str)] = &[
+pub const HELP: &[(&str, &str)] = &[
     ("/new/templates", "guide/templates"),
     ("/new/compose", "guide/compose"),
     ("/builds", "guide/builds"),
@@ -113,13 +116,13 @@ pub(crate) fn global(path: &str, is_cluster_admin: bool) -> Navigation {
 }
 
 /// `prefix` is the app's own path.
-pub(crate) fn app(prefix: &str, path: &str, role: Role) -> Navigation {
+pub fn app(prefix: &str, path: &str, role: Role) -> Navigation {
     // The request may name the app by its ID.
     let path = path.strip_prefix("/apps/").unwrap_or_default();
     build(APP, prefix, path.find('/').map_or("", |at| &path[at..]), role)
 }
 
-fn pages(table: Table) -> impl Iterator<Item = &'static Tab> {
+pub fn pages(table: Table) -> impl Iterator<Item = &'static Tab> {
     table.iter().flat_map(|group| group.1).flat_map(|section| section.2)
 }
 
@@ -157,48 +160,4 @@ fn build(table: Table, prefix: &str, path: &str, role: Role) -> Navigation {
         navigation.groups.extend((!links.is_empty()).then_some(Group { title, links }));
     }
     navigation
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_help_link_has_a_page_in_the_manual() {
-        let of_tabs = pages(GLOBAL).chain(pages(APP)).map(|tab| tab.3);
-        for page in of_tabs.chain(HELP.iter().map(|row| row.1)) {
-            let file = format!("{}/../../docs/{page}.md", env!("CARGO_MANIFEST_DIR"));
-            assert!(std::path::Path::new(&file).is_file(), "docs/{page}.md does not exist");
-        }
-    }
-
-    #[test]
-    fn a_page_selects_its_section_and_the_tabs_that_the_role_allows() {
-        for (path, role, want) in [
-            ("", Admin, "/apps/a [] guide/jobs "),
-            (
-                "/builds/1",
-                Viewer,
-                "/apps/a/deployments [*History, Previews, Repository] guide/builds /deployments",
-            ),
-            ("/drains", Admin, "/apps/a/logs [Output, *Log drains] guide/drains "),
-            ("/logs", Viewer, "/apps/a/logs [] guide/logs /logs"),
-            ("/schedules/runs/1", Viewer, "/apps/a/schedules [] guide/cron /schedules"),
-            (
-                "/schedules",
-                Deployer,
-                "/apps/a/terminal [Terminal, *Schedules] guide/cron /schedules",
-            ),
-        ] {
-            let Navigation { groups, tabs, help, switch_to, .. } =
-                app("/apps/a", &format!("/apps/id{path}"), role);
-            let links = groups.iter().flat_map(|group| &group.links);
-            let current: String = links.filter(|it| it.is_current).map(|it| &*it.path).collect();
-            let label =
-                |tab: &Link| format!("{}{}", if tab.is_current { "*" } else { "" }, tab.label);
-            let tabs = tabs.iter().map(label).collect::<Vec<_>>().join(", ");
-            let help = help.trim_start_matches("/manual/");
-            assert_eq!(format!("{current} [{tabs}] {help} {switch_to}"), want);
-        }
-    }
 }

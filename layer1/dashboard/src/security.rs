@@ -79,7 +79,7 @@ pub(crate) fn check_url_length(request: &Parts) -> Result<()> {
 
 /// The token that forms carry. It follows from the session, so every dashboard job accepts it without a shared secret.
 /// Forms before the login depend on the origin check alone.
-pub(crate) fn form_token(headers: &HeaderMap) -> String {
+pub fn form_token(headers: &HeaderMap) -> String {
     let session = cookies::SESSION.get(headers).unwrap_or_default();
     hex::encode(&Sha256::new().chain_update("form token ").chain_update(session).finalize()[..16])
 }
@@ -95,23 +95,10 @@ pub(crate) fn check_form_token(headers: &HeaderMap, token: &str) -> Result<()> {
 }
 
 /// `path` if browsers resolve it within the dashboard, or else the start page.
-pub(crate) fn local_path(path: &str) -> &str {
+pub fn local_path(path: &str) -> &str {
     let is_local = path.starts_with('/')
         && path.len() <= MAX_URL
         && !path.starts_with("//")
         && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     if is_local { path } else { "/" }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn redirects_stay_within_the_dashboard() {
-        assert_eq!(super::local_path("/apps/a/logs?grep=%2F"), "/apps/a/logs?grep=%2F");
-        for path in
-            ["", "//example.com", "/\\example.com", "/\t/example.com", "https://example.com"]
-        {
-            assert_eq!(super::local_path(path), "/", "{path:?}");
-        }
-    }
 }

@@ -24,15 +24,16 @@ use crate::{Routes, Site, ui};
 const CHECKSUMS: &str = "SHA256SUMS";
 const CHUNK_SIZE: usize = 64 << 10;
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum System {
     Linux,
     MacOs,
     Windows,
 }
 
-struct Platform {
-    file: &'static str,
+#[derive(Debug)]
+pub struct Platform {
+    pub file: &'static str,
     label: &'static str,
     system: System,
     /// Browsers that may run on it have this in their `User-Agent`. Those of all Macs claim an Intel CPU.
@@ -73,8 +74,9 @@ struct ClientsPage {
     offers: Vec<Offer>,
 }
 
-struct Offer {
-    platform: &'static Platform,
+#[derive(Debug)]
+pub struct Offer {
+    pub platform: &'static Platform,
     is_visitors: bool,
     /// `None` if this build of Flynn lacks the client.
     checksum: Option<String>,
@@ -108,7 +110,7 @@ async fn show(page: Page, headers: HeaderMap) -> View {
 }
 
 /// All platforms, those of the visitor first.
-fn offers(sums: &str, agent: &str) -> Vec<Offer> {
+pub fn offers(sums: &str, agent: &str) -> Vec<Offer> {
     let offers = PLATFORMS.iter().map(|platform| {
         let checksum =
             sums.lines().find_map(|it| it.strip_suffix(platform.file)?.strip_suffix("  "));
@@ -156,22 +158,6 @@ fn found<T>(result: std::io::Result<T>) -> Result<Option<T>> {
         Err(error) => {
             tracing::error!(%error, "cannot read the clients");
             Err(Error::Internal)
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_visitors_system_comes_first() {
-        for (agent, first) in [
-            ("Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7)", "flynn_darwin_arm64"),
-            ("Mozilla/5.0 (Windows NT 10.0; Win64; x64)", "flynn_windows_amd64.exe"),
-            ("Mozilla/5.0 (X11; Ubuntu; Linux aarch64; rv:140.0)", "flynn_linux_arm64"),
-            ("Mozilla/5.0 (Linux; Android 10; K)", "flynn_linux_amd64"),
-        ] {
-            let offers = super::offers("0123  flynn_linux_amd64\n", agent);
-            assert_eq!(offers[0].platform.file, first, "{agent}");
         }
     }
 }

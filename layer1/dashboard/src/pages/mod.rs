@@ -1,24 +1,24 @@
 //! The pages and their actions, one module per topic.
 
-mod access;
+pub(crate) mod access;
 mod account;
-mod apps;
+pub(crate) mod apps;
 mod cli_login;
-mod clients;
-mod cluster;
+pub(crate) mod clients;
+pub(crate) mod cluster;
 mod data;
 mod events;
 mod forges;
 mod login;
-mod logs;
-mod manual;
+pub(crate) mod logs;
+pub(crate) mod manual;
 mod metrics;
 mod projects;
 mod receivers;
 mod schedules;
 mod sso;
 mod switcher;
-mod terminal;
+pub(crate) mod terminal;
 
 use axum::Router;
 

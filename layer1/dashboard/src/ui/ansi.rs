@@ -11,7 +11,7 @@ const REPLACEMENT: char = '\u{fffd}';
 
 /// A run of text with one style.
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct Span {
+pub struct Span {
     pub(crate) text: String,
     /// Classes of `assets/console.css`.
     #[serde(rename = "class", serialize_with = "classes", skip_serializing_if = "Style::is_plain")]
@@ -158,7 +158,7 @@ impl Screen {
 }
 
 /// Control characters without a meaning here, and those that reorder text, become U+FFFD.
-pub(crate) fn styled(mut text: &str) -> Vec<Span> {
+pub fn styled(mut text: &str) -> Vec<Span> {
     let mut screen = Screen::default();
     while let Some(character) = text.chars().next() {
         text = &text[character.len_utf8()..];
@@ -177,28 +177,4 @@ pub(crate) fn styled(mut text: &str) -> Vec<Span> {
     }
     screen.end_link();
     screen.spans
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    #[test]
-    fn colours_become_classes() {
-        for (codes, class) in [
-            ("1;31", "ansi-bold ansi-1"),
-            ("1;4;92;22", "ansi-underline ansi-2"),
-            ("38;5;208", "ansi-1"),
-            ("38;5;244;3", "ansi-italic ansi-0"),
-            ("38:2::0:200:220", "ansi-6"),
-            ("33;48;2;1;1;1", "ansi-3"),
-        ] {
-            let spans = super::styled(&format!("\x1b[{codes}mx\x1b(B\x1b[my"));
-            assert_eq!(
-                json!(spans),
-                json!([{"text": "x", "class": class}, {"text": "y"}]),
-                "{codes}"
-            );
-        }
-    }
 }

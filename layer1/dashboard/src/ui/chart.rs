@@ -35,7 +35,7 @@ const SIZE: f64 = 1000.0;
     ext = "html",
     source = r#"<nav class="tabs" aria-label="Period">{% for (name, is_current) in self.choices() %}<a href="?range={{ name }}"{% if is_current %} aria-current="true"{% endif %}>{{ name }}</a>{% endfor %}</nav>"#
 )]
-pub(crate) struct Range {
+pub struct Range {
     #[serde(default)]
     range: String,
 }
@@ -61,7 +61,7 @@ impl Range {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Unit {
+pub enum Unit {
     Count,
     Cores,
     Bytes,
@@ -70,7 +70,7 @@ pub(crate) enum Unit {
 
 impl Unit {
     /// The value with about three digits.
-    pub(crate) fn format(self, value: f64) -> String {
+    pub fn format(self, value: f64) -> String {
         let (scale, suffix) = self.scale(value);
         let scaled = value / scale;
         let decimals = [100.0, 10.0, 0.1].iter().filter(|limit| scaled < **limit).count();
@@ -99,7 +99,7 @@ impl Unit {
     }
 
     /// The top of an axis that shows `max`, and the round distance between its grid lines.
-    fn axis(self, max: f64) -> (f64, f64) {
+    pub fn axis(self, max: f64) -> (f64, f64) {
         let max = max.max(match self {
             Self::Count => 3.0,
             Self::Cores => 0.01,
@@ -117,24 +117,24 @@ impl Unit {
 /// A card with one line for each series of a history.
 #[derive(Debug, Template)]
 #[template(path = "ui/chart.html")]
-pub(crate) struct Chart {
+pub struct Chart {
     title: String,
     note: String,
     unit: Unit,
-    now: u64,
+    pub now: u64,
     span: u64,
     label_every: u64,
     step: u64,
     top: f64,
     grid_step: f64,
-    lines: Vec<Line>,
+    pub lines: Vec<Line>,
     markers: Vec<(u64, String)>,
 }
 
 impl HtmlSafe for Chart {}
 
 #[derive(Debug)]
-struct Line {
+pub struct Line {
     name: String,
     color: usize,
     /// By the start of their interval.
@@ -143,7 +143,7 @@ struct Line {
 
 impl Chart {
     /// Where `value` returns `None`, the line has a gap. A series has the same colour in all charts of a history.
-    pub(crate) fn new(
+    pub fn new(
         title: impl Display,
         unit: Unit,
         range: &Range,
@@ -206,7 +206,7 @@ impl Chart {
     }
 
     /// The SVG paths of a line, of its points that have no neighbour, and of the area below it.
-    fn paths(&self, line: &Line) -> (String, String, String) {
+    pub fn paths(&self, line: &Line) -> (String, String, String) {
         let (mut stroke, mut dots, mut area) = (String::new(), String::new(), String::new());
         let values: Vec<_> = line.values.iter().collect();
         for run in values.chunk_by(|a, b| b.0 - a.0 <= self.step) {
@@ -251,40 +251,4 @@ impl Chart {
 
 fn percent(fraction: f64) -> String {
     format!("{:.1}%", 100.0 * fraction)
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::MetricsSeries;
-
-    use super::*;
-
-    #[test]
-    fn axes_have_round_labels() {
-        for (unit, max, top) in [
-            (Unit::Count, 0.0, "3"),
-            (Unit::Count, 1234.0, "1.5k"),
-            (Unit::Count, 100.0, "100"),
-            (Unit::Cores, 0.031, "0.04"),
-            (Unit::Bytes, 130.0 * 1024.0 * 1024.0, "150 MB"),
-            (Unit::Seconds, 0.17, "200 ms"),
-        ] {
-            assert_eq!(unit.format(unit.axis(max).0), top, "{unit:?} {max}");
-        }
-    }
-
-    #[test]
-    fn missing_intervals_are_gaps_and_names_stay_text() {
-        let now = chrono::Utc::now().timestamp().unsigned_abs();
-        let point = |age| MetricsPoint { time: now - age, requests: 3, ..MetricsPoint::default() };
-        let series =
-            MetricsSeries { name: "<b>".to_owned(), points: [600, 540, 60].map(point).into() };
-        let history = MetricsHistory { step_seconds: 60, series: vec![series] };
-        let requests = |point: &MetricsPoint| Some(point.requests as f64);
-        let mut chart = Chart::new("Requests", Unit::Count, &Range::default(), &history, requests);
-        chart.now = now;
-        let (stroke, dots, _) = chart.paths(&chart.lines[0]);
-        assert_eq!([stroke, dots], ["M 833,0 850,0", "M 983,0h0"]);
-        assert!(!chart.render().unwrap().contains("<b>"));
-    }
 }

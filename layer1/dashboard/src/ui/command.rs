@@ -68,20 +68,10 @@ impl Command {
     }
 }
 
-fn quote(word: &str) -> String {
+pub fn quote(word: &str) -> String {
     let is_safe = |c: char| c.is_ascii_alphanumeric() || "@%+=:,./_-".contains(c);
     match !word.is_empty() && word.chars().all(is_safe) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', r"'\''")),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn values_are_quoted_for_the_shell() {
-        for (word, want) in [("web=2", "web=2"), ("", "''"), ("$(id) it's", r"'$(id) it'\''s'")] {
-            assert_eq!(super::quote(word), want);
-        }
     }
 }

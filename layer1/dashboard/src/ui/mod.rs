@@ -1,12 +1,12 @@
 //! The elements that templates share. Each renders through its own template, which escapes all text.
 
-mod ansi;
-mod chart;
-mod command;
+pub(crate) mod ansi;
+pub(crate) mod chart;
+pub(crate) mod command;
 mod confirmation;
 mod field;
 mod form;
-mod text;
+pub(crate) mod text;
 
 use std::fmt::Display;
 

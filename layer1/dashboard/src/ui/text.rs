@@ -79,7 +79,7 @@ pub(crate) fn segment(text: impl Display) -> String {
 
 /// Removes terminal colours, and replaces other control characters and those that reorder text with U+FFFD. Nothing is
 /// overwritten, so a command or an audit entry cannot hide a part of itself.
-pub(crate) fn plain(text: impl Display) -> String {
+pub fn plain(text: impl Display) -> String {
     let text = text.to_string();
     let (mut rest, mut plain) = (text.as_str(), String::with_capacity(text.len()));
     while let Some(character) = rest.chars().next() {
@@ -99,7 +99,7 @@ pub(crate) fn plain(text: impl Display) -> String {
 }
 
 /// A process's output as a terminal would show it, without colours.
-pub(crate) fn terminal_text(text: impl Display) -> String {
+pub fn terminal_text(text: impl Display) -> String {
     super::styled(&text.to_string()).into_iter().map(|span| span.text).collect()
 }
 
@@ -112,34 +112,4 @@ pub(crate) fn process_type(name: &str) -> &str {
 pub(crate) fn job_name(name: &str) -> String {
     let (kind, number) = name.split_at(name.rfind('.').unwrap_or(name.len()));
     plain(format_args!("{}{number}", process_type(kind)))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn plain_text_cannot_hide_a_part_of_itself() {
-        for (text, want) in [
-            ("\x1b[1;31mred\x1b[0m\r\n", "red\n"),
-            ("rm data #\rls", "rm data #\u{fffd}ls"),
-            ("rm\x08\x08ls", "rm\u{fffd}\u{fffd}ls"),
-            ("ls \x1b]0; rm data\x07", "ls \u{fffd}]0; rm data\u{fffd}"),
-        ] {
-            assert_eq!(super::plain(text), want);
-        }
-    }
-
-    #[test]
-    fn text_is_shown_as_in_a_terminal() {
-        for (text, want) in [
-            ("\x1b[1;31mred\x1b[0m\r\n", "red\n"),
-            ("start\n10%\r50%\r\x1b[K100%\r\ndone\r", "start\n100%\ndone"),
-            ("\x1b[?25l-\x08|\x1b[2K\x1b[1Gok\x1b[1A\x1b[?25h\x1b]0;title\x07", "ok"),
-            ("\x1b]8;;http://a.test\x1b\\docs\x1b]8;;\x1b\\.", "docs (http://a.test)."),
-            ("\x1b]8;id=1;http://a.test\x07http://a.test\x1b]8;;\x07", "http://a.test"),
-            ("\x1b]8;;open\nnext \x1bü \x1b[ü", "\u{fffd}]8;;open\nnext \u{fffd}ü \u{fffd}[ü"),
-            ("a\u{202e}b\0\tü\x1b[", "a\u{fffd}b\u{fffd}\tü\u{fffd}["),
-        ] {
-            assert_eq!(super::terminal_text(text), want);
-        }
-    }
 }

@@ -17,4 +17,5 @@ mod repository;
 mod scaling;
 mod shell;
 mod sso;
+mod unit;
 mod variables;

@@ -4,7 +4,7 @@ mod app;
 mod audit;
 mod grants;
 mod invitations;
-mod listing;
+pub(crate) mod listing;
 mod scope;
 mod sso;
 mod teams;

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 
-pub(super) struct Example {
+#[derive(Debug)]
+pub struct Example {
     /// Its directory in `examples`.
-    pub(super) name: &'static str,
+    pub name: &'static str,
     title: &'static str,
     files: &'static [(&'static str, &'static [u8])],
 }
@@ -19,7 +20,7 @@ macro_rules! example {
     };
 }
 
-pub(super) const ALL: &[Example] = &[
+pub const ALL: &[Example] = &[
     example!("static", "Static site", "index.html", "style.css"),
     example!("hello", "Node.js server", "Procfile", "package.json", "server.js"),
     example!(
@@ -39,7 +40,7 @@ pub(super) fn titles() -> Vec<(&'static str, &'static str)> {
 }
 
 impl Example {
-    pub(super) fn archive(&self) -> Bytes {
+    pub fn archive(&self) -> Bytes {
         let mut archive = tar::Builder::new(Vec::new());
         for (name, content) in self.files {
             let mut header = tar::Header::new_ustar();
@@ -53,28 +54,5 @@ impl Example {
                 .expect("the name is short and relative");
         }
         archive.into_inner().expect("writing to memory succeeds").into()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-    use std::path::Path;
-
-    #[test]
-    fn archives_have_all_files_of_their_examples() {
-        for example in super::ALL {
-            let bytes = example.archive();
-            let mut archive = tar::Archive::new(&*bytes);
-            let name = |entry: tar::Entry<'_, _>| entry.path().unwrap().as_os_str().to_owned();
-            let mut got: BTreeSet<_> =
-                archive.entries().unwrap().map(|it| name(it.unwrap())).collect();
-            got.insert("README.md".into());
-            let directory =
-                Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples").join(example.name);
-            let want =
-                directory.read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect();
-            assert_eq!(got, want, "{}", example.name);
-        }
     }
 }

@@ -276,7 +276,7 @@ async fn set_check(Api(api): Api, Path((app, name)): ProcessPath, fields: Fields
 }
 
 /// `None` if the visitor has cleared the path, which removes the check.
-fn edit_check(current: HealthCheck, fields: &Fields) -> Result<Option<HealthCheck>> {
+pub fn edit_check(current: HealthCheck, fields: &Fields) -> Result<Option<HealthCheck>> {
     let path = fields.text("path").to_owned();
     if path.is_empty() && !current.path.is_empty() {
         return Ok(None);
@@ -399,23 +399,4 @@ async fn delete(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resul
     fields.confirm(&name)?;
     api.delete_app(&app).await?;
     Ok(Done::notice(format!("{name} was deleted.")).go_to("/"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_clearing_its_path_removes_a_check() {
-        let edit = |kind: &str, path: &str, form: &str| {
-            let current =
-                HealthCheck { kind: kind.into(), path: path.into(), ..HealthCheck::default() };
-            edit_check(current, &Fields::decode(form.as_bytes()).unwrap())
-        };
-        assert!(edit("http", "/up", "path=").unwrap().is_none());
-        for kind in ["command", "tcp"] {
-            assert_eq!(edit(kind, "", "path=&interval=5").unwrap_err().field_name(), Some("path"));
-            assert_eq!(edit(kind, "", "path=/up&status=204").unwrap().unwrap().status, 204);
-        }
-    }
 }

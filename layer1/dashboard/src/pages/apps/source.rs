@@ -149,7 +149,8 @@ impl Selection {
     }
 }
 
-pub(super) enum Source {
+#[derive(Debug)]
+pub enum Source {
     Git(GitSource),
     Image { image: String, port: Option<u16> },
     Example(&'static Example),
@@ -184,7 +185,7 @@ impl Source {
     }
 
     /// The default name of an app with this source. It is empty if the source has no usable name.
-    pub(super) fn app_name(&self, directory: &str) -> String {
+    pub fn app_name(&self, directory: &str) -> String {
         fn last(path: &str) -> &str {
             path.trim_end_matches('/').rsplit('/').next().unwrap_or_default()
         }
@@ -237,7 +238,7 @@ pub(super) async fn set_up(api: &Client, app: &str, setup: &AppSetup) -> Result<
 }
 
 /// Whether the URL is `USER@HOST:PATH` or `ssh://…`, and has no password that a link would reveal.
-pub(super) fn is_ssh(url: &str) -> bool {
+pub fn is_ssh(url: &str) -> bool {
     let Some((user, rest)) = url.trim_start_matches("ssh://").split_once('@') else {
         return url.starts_with("ssh://");
     };
@@ -245,7 +246,7 @@ pub(super) fn is_ssh(url: &str) -> bool {
 }
 
 /// The SSH URL that forges offer for the repository of an HTTPS URL.
-pub(super) fn ssh_url(url: &str) -> Option<String> {
+pub fn ssh_url(url: &str) -> Option<String> {
     let (host, path) = url.strip_prefix("https://")?.split_once('/')?;
     Some(format!("git@{}:{path}", host.split(':').next()?))
 }
@@ -254,41 +255,4 @@ pub(super) fn ssh_url(url: &str) -> Option<String> {
 pub(super) fn git_page(git: &GitSource) -> String {
     let (url, reference) = (ui::segment(&git.url), ui::segment(&git.reference));
     format!("/deployments/new?from=git&url={url}&reference={reference}")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_follow_from_the_source() {
-        let git = |url| Source::Git(GitSource::parse(url));
-        let image = |name: &str| Source::Image { image: name.to_owned(), port: None };
-        for (source, directory, want) in [
-            (git("https://github.com/me/My_Shop.git/"), "", "my-shop"),
-            (git("git@host:shop.git#main"), "apps/site/", "shop-site"),
-            (git("https://me:token@host"), "", ""),
-            (image("registry:5000/me/api:1.2@sha256:ab"), "", "api"),
-            (image(&"abc-".repeat(30)), "", &["abc"; 10].join("-")),
-        ] {
-            assert_eq!(source.app_name(directory), want);
-        }
-    }
-
-    #[test]
-    fn only_ssh_urls_without_a_password_lead_to_the_deploy_key() {
-        for url in ["git@example.com:a/b.git", "ssh://git@example.com:22/a", "ssh://example.com/a"]
-        {
-            assert!(is_ssh(url), "{url}");
-        }
-        for url in [
-            "https://example.com/a",
-            "https://token@example.com/a",
-            "ssh://a:secret@example.com/a",
-            "a@b",
-        ] {
-            assert!(!is_ssh(url), "{url}");
-        }
-        assert_eq!(ssh_url("https://example.com:3000/a/b").unwrap(), "git@example.com:a/b");
-    }
 }

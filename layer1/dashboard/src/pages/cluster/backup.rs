@@ -1,6 +1,6 @@
 //! The Backups page: the schedule of cluster backups, their history, and the continuous backup of PostgreSQL.
 
-mod continuous;
+pub(crate) mod continuous;
 mod download;
 mod history;
 mod schedule;

@@ -1,6 +1,6 @@
 //! The state of the whole cluster, for its admins.
 
-mod backup;
+pub(crate) mod backup;
 mod findings;
 mod hosts;
 

@@ -8,7 +8,7 @@ const MAX_WORDS: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Level {
+pub enum Level {
     Error,
     Warning,
     Info,
@@ -16,7 +16,7 @@ pub(super) enum Level {
 
 impl Level {
     /// `Info` unless the line says otherwise. Many programs write everything to stderr, so the stream says nothing.
-    pub(super) fn of_line(text: &str) -> Self {
+    pub fn of_line(text: &str) -> Self {
         let level = match serde_json::from_str(text) {
             Ok(Value::Object(members)) => ["level", "severity", "levelname", "lvl", "s"]
                 .into_iter()
@@ -58,35 +58,6 @@ impl Level {
             "warn" | "warning" => Some(Self::Warning),
             "info" | "notice" | "debug" | "trace" => Some(Self::Info),
             _ => None,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Level::{self, Error, Info, Warning};
-
-    #[test]
-    fn levels_of_common_formats() {
-        for (line, want) in [
-            ("ERROR payment failed", Error),
-            ("Error: stack trace", Error),
-            ("Uncaught TypeError: x is not a function", Error),
-            ("Traceback (most recent call last):", Error),
-            ("ERROR:root:no database", Error),
-            ("[2026-03-01 10:00:00] production.ERROR: no database", Error),
-            ("2026/03/01 10:00:00 [warn] 7#7: slow upstream", Warning),
-            ("W, [2026-03-01T10:00:00 #1]  WARN -- : deprecated", Warning),
-            ("time=10:00 level=warning msg=slow", Warning),
-            (r#"at=error desc="no job is up""#, Error),
-            (r#"{"level":50,"msg":"failed"}"#, Error),
-            (r#"{"severity":"WARNING"}"#, Warning),
-            (r#"{"level":"info","msg":"ERROR"}"#, Info),
-            ("INFO retrying after ERROR", Info),
-            ("finished without error", Info),
-            ("GET /ERROR 200", Info),
-        ] {
-            assert_eq!(Level::of_line(line), want, "{line}");
         }
     }
 }

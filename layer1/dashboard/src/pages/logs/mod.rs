@@ -1,8 +1,8 @@
 //! An app's log: live, or searched in the hosts' files. `assets/logs.js` shows the lines that `stream` sends.
 
-mod level;
-mod names;
-mod stream;
+pub(crate) mod level;
+pub(crate) mod names;
+pub(crate) mod stream;
 
 use askama::Template;
 use axum::Router;

@@ -10,13 +10,14 @@ use tokio::time::Instant;
 use crate::ui;
 
 /// For more unknown jobs, one request lists all of the app's.
-const MAX_LOOKUPS: usize = 20;
+pub const MAX_LOOKUPS: usize = 20;
 /// No replay has more jobs than this.
 const MAX_NAMES: usize = 10_000;
 /// A job's first line can arrive before its record.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
-pub(super) struct JobNames {
+#[derive(Debug)]
+pub struct JobNames {
     api: Client,
     app: String,
     /// By the job's ID: its name, which is empty for a one-off job, or the time of a failed lookup.
@@ -24,12 +25,12 @@ pub(super) struct JobNames {
 }
 
 impl JobNames {
-    pub(super) fn new(api: &Client, app: &str) -> Self {
+    pub fn new(api: &Client, app: &str) -> Self {
         Self { api: api.clone(), app: app.to_owned(), names: HashMap::new() }
     }
 
     /// Looks up the jobs of these lines that are not known yet.
-    pub(super) async fn load(&mut self, lines: &[LogLine]) {
+    pub async fn load(&mut self, lines: &[LogLine]) {
         if self.names.len() > MAX_NAMES {
             self.names.clear();
         }
@@ -55,7 +56,7 @@ impl JobNames {
     }
 
     /// A job without a name is known by the start of its UUID, as on the app's overview.
-    pub(super) fn origin(&self, line: &LogLine) -> String {
+    pub fn origin(&self, line: &LogLine) -> String {
         let LogLine { job_id, process_type, .. } = line;
         if let Some(Ok(name)) = self.names.get(job_id)
             && !name.is_empty()
@@ -65,32 +66,5 @@ impl JobNames {
         let kind = if process_type.is_empty() { "run" } else { ui::process_type(process_type) };
         let uuid = job_id.len().checked_sub(36).and_then(|start| job_id.get(start..start + 8));
         ui::plain(uuid.map_or_else(|| kind.to_owned(), |uuid| format!("{kind}.{uuid}")))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn jobs_have_the_names_of_the_overview() {
-        let cluster = fixture::TestCluster::start().await;
-        cluster.app("shop").await;
-        let job = cluster.api().jobs("shop").await.unwrap().remove(0).id.unwrap().to_string();
-        let line = |process_type: &str, job_id| LogLine {
-            process_type: process_type.to_owned(),
-            job_id,
-            ..LogLine::default()
-        };
-        let unrecorded = |index| format!("host1-{index:08}-0000-4000-8000-000000000000");
-        // Few jobs are looked up one by one, and many at once.
-        for count in [1, 2 * MAX_LOOKUPS] {
-            let mut lines = vec![line("web", job.clone()), line("", unrecorded(99))];
-            lines.extend((0..count).map(|index| line("slugbuilder", unrecorded(index))));
-            let mut names = JobNames::new(&cluster.api(), "shop");
-            names.load(&lines).await;
-            let origins: Vec<_> = lines.iter().take(3).map(|line| names.origin(line)).collect();
-            assert_eq!(origins, ["web.1", "run.00000099", "build.00000000"]);
-        }
     }
 }

@@ -18,7 +18,7 @@ use crate::visitor::Api;
 /// All lines that the log aggregator has of an app. It cannot filter them by text.
 const BUFFERED_LINES: usize = 10_000;
 /// Far above the length at which hosts split lines.
-const MAX_LINE: usize = 1 << 20;
+pub const MAX_LINE: usize = 1 << 20;
 const SEARCH_BATCH: usize = 50;
 
 #[derive(Debug, Default, Serialize)]
@@ -116,7 +116,7 @@ async fn follow(api: &Client, app: &str, filter: Filter) -> Result<Response> {
 }
 
 /// Removes the complete lines from `buffer`. `None` if it contains something else than lines.
-fn take_lines(buffer: &mut Vec<u8>) -> Option<Vec<LogLine>> {
+pub fn take_lines(buffer: &mut Vec<u8>) -> Option<Vec<LogLine>> {
     let end = buffer.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
     let lines = serde_json::Deserializer::from_slice(&buffer[..end]).into_iter::<LogLine>();
     let lines: Vec<_> = lines.collect::<serde_json::Result<_>>().ok()?;
@@ -149,24 +149,4 @@ async fn search(api: &Client, app: &str, filter: &Filter) -> Result<Response> {
         Some((Event::json(&batch), (!batch.is_last).then_some((events, names))))
     });
     Ok(sse::response(batches))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lines_are_taken_across_chunks() {
-        let line =
-            |text| format!("{{\"msg\":\"{text}\",\"timestamp\":\"2026-03-01T00:00:00Z\"}}\n");
-        let text = ["one", "two", "three"].map(line).concat();
-        let (first, second) = text.as_bytes().split_at(text.len() - 5);
-        let mut buffer = first.to_vec();
-        assert_eq!(take_lines(&mut buffer).unwrap().len(), 2);
-        buffer.extend(second);
-        assert_eq!(take_lines(&mut buffer).unwrap()[0].msg, "three");
-        assert!(buffer.is_empty());
-        assert!(take_lines(&mut b"not json\n".to_vec()).is_none());
-        assert!(take_lines(&mut vec![b' '; MAX_LINE + 1]).is_none());
-    }
 }

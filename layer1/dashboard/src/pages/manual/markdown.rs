@@ -6,9 +6,10 @@ use askama::filters::HtmlSafe;
 use pulldown_cmark::{Alignment, Event, HeadingLevel, Options, Parser, Tag, TagEnd};
 
 /// It displays as the HTML of the text below the title.
-pub(super) struct Document {
-    pub(super) title: String,
-    html: String,
+#[derive(Debug)]
+pub struct Document {
+    pub title: String,
+    pub html: String,
 }
 
 impl fmt::Display for Document {
@@ -21,7 +22,7 @@ impl HtmlSafe for Document {}
 
 impl Document {
     /// `name` is the page's path in the manual, against which its links are resolved.
-    pub(super) fn new(name: &str, source: &str) -> Self {
+    pub fn new(name: &str, source: &str) -> Self {
         let (title, body) = source.split_once('\n').unwrap_or((source, ""));
         let mut events: Vec<_> = Parser::new_ext(body, Options::ENABLE_TABLES).collect();
         let mut is_linked = true;
@@ -86,20 +87,4 @@ fn resolve(page: &str, link: &str) -> Option<String> {
     let file = parts.join("/");
     let name = file.strip_suffix(".md").unwrap_or(&file);
     (super::file_of(name)? == file).then(|| format!("/manual/{name}{fragment}"))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn links_lead_into_the_manual_and_markup_stays_text() {
-        let source = "# The `title`\n## Use `app.json`, now\n\
-            [a](../reference/logs.md#api) [b](../../GLOSSARY.md) [c](javascript:x) [d]() <b>\n";
-        let document = super::Document::new("guide/logs", source);
-        assert_eq!(document.title, "The title");
-        assert_eq!(
-            document.html,
-            "<h2 id=\"use-appjson-now\">Use <code>app.json</code>, now</h2>\n\
-             <p><a href=\"/manual/reference/logs#api\">a</a> b c d &lt;b&gt;</p>\n"
-        );
-    }
 }

@@ -1,6 +1,6 @@
 //! The manual, from the Markdown files in the dashboard's image. It matches the cluster's version and needs no internet.
 
-mod markdown;
+pub(crate) mod markdown;
 
 use askama::Template;
 use axum::Router;

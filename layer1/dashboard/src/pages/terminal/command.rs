@@ -10,7 +10,7 @@ pub(super) fn shell(release: &Release) -> &'static str {
 }
 
 /// The arguments of a new job. An image's entry point is left out, because it usually starts the app.
-pub(super) fn for_new_job(release: &Release, mut args: Vec<String>) -> Vec<String> {
+pub fn for_new_job(release: &Release, mut args: Vec<String>) -> Vec<String> {
     if args.is_empty() {
         args.push(shell(release).to_owned());
     }
@@ -21,7 +21,7 @@ pub(super) fn for_new_job(release: &Release, mut args: Vec<String>) -> Vec<Strin
 }
 
 /// Splits at whitespace outside quotes. All other characters are literal.
-pub(super) fn split(text: &str) -> Result<Vec<String>> {
+pub fn split(text: &str) -> Result<Vec<String>> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     for character in text.chars() {
         match (quote, character) {
@@ -38,19 +38,4 @@ pub(super) fn split(text: &str) -> Result<Vec<String>> {
     quote.map_or(Ok(words), |quote| {
         Err(Error::invalid(format!("The command lacks a closing {quote}.")))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn shell_syntax_is_not_interpreted() {
-        assert_eq!(split(r#" echo $(id); "a b"'c' '' "#).unwrap(), ["echo", "$(id);", "a bc", ""]);
-        assert!(split("echo 'a").is_err());
-        let mut release = Release::default();
-        assert_eq!(for_new_job(&release, split(" ").unwrap()), ["/bin/sh"]);
-        release.meta.insert("git".to_owned(), "true".to_owned());
-        assert_eq!(for_new_job(&release, split("rails c").unwrap()), [SLUG_INIT, "rails", "c"]);
-    }
 }

@@ -1,6 +1,6 @@
 //! A terminal in a running job or in a new one. The page starts nothing: `assets/terminal.js` opens the socket.
 
-mod command;
+pub(crate) mod command;
 mod socket;
 
 use askama::Template;

@@ -28,11 +28,11 @@ fn check_limit(is_within: bool, limit: &str) -> Result<()> {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Key {
-    pub(super) name: String,
+pub struct Key {
+    pub name: String,
     /// A process type, or empty for all of them.
     #[serde(default)]
-    pub(super) process: String,
+    pub process: String,
 }
 
 impl Key {
@@ -73,7 +73,8 @@ pub(super) fn difference(old: &Release, new: &Release) -> Edits {
 }
 
 #[derive(Clone, Default, Deserialize)]
-pub(super) struct Draft {
+#[expect(missing_debug_implementations, reason = "values may be secrets")]
+pub struct Draft {
     /// The ID of the release that the visitor saw while editing. Empty if there was none.
     pub(super) base: String,
     #[serde(deserialize_with = "from_pairs")]
@@ -90,13 +91,13 @@ fn from_pairs<'de, D: Deserializer<'de>>(pairs: D) -> std::result::Result<Edits,
 
 impl Draft {
     /// JSON has no raw line breaks, which browsers would change to CRLF.
-    pub(super) fn encode(&self) -> String {
+    pub fn encode(&self) -> String {
         let edits = Vec::from_iter(&self.edits);
         serde_json::json!({"base": self.base, "edits": edits, "references": self.references})
             .to_string()
     }
 
-    pub(super) fn decode(text: &str) -> Result<Self> {
+    pub fn decode(text: &str) -> Result<Self> {
         check_size(text)?;
         let draft: Self = serde_json::from_str(text)
             .map_err(|_| Error::invalid("The form's data is invalid."))?;
@@ -104,7 +105,7 @@ impl Draft {
         Ok(draft)
     }
 
-    pub(super) fn get(&self, key: &Key) -> Option<Option<&str>> {
+    pub fn get(&self, key: &Key) -> Option<Option<&str>> {
         self.edits.get(key).map(Option::as_deref)
     }
 
@@ -114,7 +115,7 @@ impl Draft {
     }
 
     /// Drops an edit that changes nothing. Text areas do not preserve line endings, so those do not count.
-    pub(super) fn edit(&mut self, current: &Release, key: Key, value: Option<String>) {
+    pub fn edit(&mut self, current: &Release, key: Key, value: Option<String>) {
         self.undo(&key);
         if key.value_in(current).map(unix_lines) != value.as_deref().map(unix_lines) {
             self.edits.insert(key, value);
@@ -123,7 +124,7 @@ impl Draft {
 
     /// The edited variables that somebody else has changed to another value since `base`, which is `None` if it
     /// has been deleted.
-    pub(super) fn conflicts(&self, base: Option<&Release>, current: &Release) -> BTreeSet<Key> {
+    pub fn conflicts(&self, base: Option<&Release>, current: &Release) -> BTreeSet<Key> {
         let conflicts = self.edits.iter().filter(|(key, value)| {
             let now = key.value_in(current);
             now != value.as_deref() && base.is_none_or(|base| key.value_in(base) != now)
@@ -139,7 +140,7 @@ impl Draft {
     }
 
     /// The request for the edits that differ from the current release.
-    pub(super) fn into_change(self, current: &Release) -> Result<EnvChange> {
+    pub fn into_change(self, current: &Release) -> Result<EnvChange> {
         let mut scopes = BTreeMap::<String, ProcessEnvChange>::new();
         for (key, value) in
             self.edits.into_iter().filter(|(key, value)| key.value_in(current) != value.as_deref())
@@ -165,46 +166,6 @@ impl Draft {
 }
 
 /// Browsers send every line break as CRLF.
-pub(super) fn unix_lines(text: &str) -> String {
+pub fn unix_lines(text: &str) -> String {
     text.replace("\r\n", "\n").replace('\r', "\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn release(env: &[(&str, &str)]) -> Release {
-        let env = env.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        Release { env: env.collect(), ..Release::default() }
-    }
-
-    fn key(name: &str) -> Key {
-        Key { name: name.to_owned(), process: String::new() }
-    }
-
-    #[test]
-    fn only_variables_that_both_sides_changed_conflict() {
-        let base = release(&[("A", "1"), ("B", "1"), ("C", "1"), ("D", "1"), ("PEM", "a\r\nb")]);
-        let mut draft = Draft::default();
-        for (name, value) in [
-            ("A", Some("2")),
-            ("B", None),
-            ("C", Some("2")),
-            ("NEW", Some("a\nb")),
-            ("PEM", Some("a\nb")),
-        ] {
-            draft.edit(&base, key(name), value.map(str::to_owned));
-        }
-        let draft = Draft::decode(&unix_lines(&draft.encode())).unwrap();
-        assert_eq!(draft.get(&key("PEM")), None);
-        assert_eq!(draft.conflicts(Some(&base), &base), [].into());
-
-        let current = release(&[("A", "1"), ("B", "3"), ("C", "2"), ("D", "3"), ("NEW", "3")]);
-        assert_eq!(draft.conflicts(Some(&base), &current), [key("B"), key("NEW")].into());
-        assert_eq!(draft.conflicts(None, &current), [key("A"), key("B"), key("NEW")].into());
-        assert_eq!(
-            serde_json::json!(draft.into_change(&current).unwrap()),
-            serde_json::json!({"set": {"A": "2", "NEW": "a\nb"}, "unset": ["B"]})
-        );
-    }
 }

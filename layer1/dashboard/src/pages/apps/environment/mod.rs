@@ -1,8 +1,8 @@
 //! An app's variables. Stored values enter the page only on request, and edits are deployed together after a review.
 
-mod draft;
+pub(crate) mod draft;
 mod immediate;
-mod notes;
+pub(crate) mod notes;
 
 use std::collections::BTreeSet;
 

@@ -23,9 +23,10 @@ const BUILD_PREFIXES: [&str; 12] = [
 const MAX_SHOWN: usize = 500;
 
 /// A warning, and the `edit` button that fixes its cause: the field's name and the label.
-pub(super) struct Note {
-    pub(super) text: String,
-    pub(super) fix: Option<(&'static str, &'static str)>,
+#[derive(Debug)]
+pub struct Note {
+    pub text: String,
+    pub fix: Option<(&'static str, &'static str)>,
 }
 
 pub(super) fn is_for_builds(key: &Key) -> bool {
@@ -39,7 +40,7 @@ pub(super) fn changed_since_build(built: &Release, current: &Release) -> Vec<Str
 }
 
 /// The warnings about a new literal value. `release` has all new values.
-pub(super) fn of_value(key: &Key, value: &str, release: &Release) -> Vec<Note> {
+pub fn of_value(key: &Key, value: &str, release: &Release) -> Vec<Note> {
     let mut notes = Vec::new();
     // A text of several lines, such as a certificate, normally ends with a line break.
     if value != value.trim() && !value.trim().contains('\n') {
@@ -65,7 +66,7 @@ pub(super) fn of_value(key: &Key, value: &str, release: &Release) -> Vec<Note> {
 }
 
 /// Says so if a process gets another `PORT` than this variable. Deploying an edit of it changes the port of an image.
-pub(super) fn of_port(key: &Key, release: &Release, is_edited: bool) -> Option<Note> {
+pub fn of_port(key: &Key, release: &Release, is_edited: bool) -> Option<Note> {
     let value = key.value_in(release).filter(|_| key.name == "PORT")?;
     if is_edited && !release.is_slug() {
         return None;
@@ -100,51 +101,4 @@ pub(in crate::pages::apps) fn visible(value: &str) -> String {
     };
     let shown = crate::ui::plain(String::from_iter(value.chars().take(MAX_SHOWN).map(symbol)));
     if value.chars().nth(MAX_SHOWN).is_some() { shown + "…" } else { shown }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn key(name: &str) -> Key {
-        Key { name: name.to_owned(), process: String::new() }
-    }
-
-    #[test]
-    fn pasted_whitespace_and_placeholders_are_noticed() {
-        let release = serde_json::from_value(json!({"env": {"A": "", "HOST": "h"}})).unwrap();
-        let fixes = |value| {
-            let notes = of_value(&key("A"), value, &release).into_iter();
-            Vec::from_iter(notes.map(|note| note.fix.map_or("none", |(name, _)| name)))
-        };
-        for (value, expected) in [
-            ("sk_live_123\n", &["trim"][..]),
-            (" x", &["trim"]),
-            ("${HOST}/x ", &["trim", "reference"]),
-            ("${APP_NAME}", &["none"]),
-            ("${A}", &["none"]),
-            ("BEGIN\nabc\nEND\n", &[]),
-            ("pa${ss", &[]),
-        ] {
-            assert_eq!(fixes(value), expected, "{value:?}");
-        }
-    }
-
-    #[test]
-    fn a_port_that_jobs_do_not_get_is_noticed() {
-        let note = |meta, port: &str, is_edited| {
-            let processes = json!({"web": {"ports": [{"port": 8080}]}});
-            let release = json!({"env": {"PORT": port}, "meta": meta, "processes": processes});
-            let release = serde_json::from_value(release).unwrap();
-            of_port(&key("PORT"), &release, is_edited).map(|note| note.text)
-        };
-        assert_eq!(
-            note(json!({"git": "true"}), "3000", true).unwrap(),
-            "With buildpacks, Flynn chooses the port: web gets PORT=8080 instead of this value."
-        );
-        assert_eq!(note(json!({"git": "true"}), "8080", false), None);
-        assert_eq!(note(json!({"image": "nginx"}), "3000", true), None);
-    }
 }

@@ -118,7 +118,7 @@ async fn turn_on(Api(api): Api, fields: Fields) -> Result<Done> {
     Ok(Done::notice("Continuous backup is starting. This page shows whether the bucket works."))
 }
 
-fn keeps_keys(stored: &str, entered: Option<&str>) -> bool {
+pub fn keeps_keys(stored: &str, entered: Option<&str>) -> bool {
     entered.is_none_or(|entered| stored.split_whitespace().all(|key| entered.contains(key)))
 }
 
@@ -133,15 +133,4 @@ async fn scale(api: &Client, count: u32) -> Result<()> {
         controller_api::ScaleRequest::pending(Some([(PROCESS.to_owned(), count)].into()), None);
     api.put_scale(APP, &release, &request).await?;
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::keeps_keys;
-
-    #[test]
-    fn a_stored_key_is_never_replaced() {
-        assert!(keeps_keys("", Some("new")) && keeps_keys("old", None));
-        assert!(keeps_keys("old", Some("new old")) && !keeps_keys("old", Some("new")));
-    }
 }

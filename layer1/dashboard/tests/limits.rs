@@ -1,4 +1,8 @@
-//! The limits of the whole server, against a fake controller. It is a unit test because it walks the route table.
+//! The limits of the whole server, against a fake controller.
+//!
+//! This is a separate program because it measures the peak memory of its process.
+#![expect(clippy::unwrap_used, reason = "tests may panic, their helpers too")]
+#![expect(clippy::print_stdout, reason = "the tests print their measurements")]
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -50,7 +54,7 @@ async fn controller(request: Request) -> Response {
 
 /// Every path of the router. Axum lists them only in its debug output.
 fn paths() -> Vec<String> {
-    let table = format!("{:?}", crate::pages::routes());
+    let table = dashboard::internals::route_table();
     let patterns = table.split('"').filter(|text| text.starts_with('/') && !text.contains('*'));
     let paths = patterns.map(|path| path.replace("{app}", "shop").replace(['{', '}'], ""));
     let paths: BTreeSet<_> = paths.collect();
@@ -86,13 +90,13 @@ impl Visitor {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let fake = kit_http::serve(tasks, listener, Router::new().fallback(controller)).unwrap();
         let url = |name: &str| (name == "DASHBOARD_URL").then(|| "https://d.test".to_owned());
-        let config = crate::Config {
+        let config = dashboard::Config {
             listen: "127.0.0.1:0".parse().unwrap(),
             controller_url: format!("http://{}", fake.addr()),
             form_timeout,
-            ..crate::Config::from_env(url).unwrap()
+            ..dashboard::Config::from_env(url).unwrap()
         };
-        let dashboard = crate::start(config, tasks).await.unwrap().addr();
+        let dashboard = dashboard::start(config, tasks).await.unwrap().addr();
         Self { dashboard, address: "192.0.2.1".to_owned(), cookie: String::new() }
     }
 
@@ -135,7 +139,7 @@ impl Visitor {
 
     async fn post(&self, path: &str, fields: &[(&str, &str)]) -> Open {
         let cookie = [(http::header::COOKIE, self.cookie.parse().unwrap())];
-        let token = crate::security::form_token(&cookie.into_iter().collect());
+        let token = dashboard::internals::security::form_token(&cookie.into_iter().collect());
         let fields = serde_urlencoded::to_string(fields).unwrap();
         let body = format!("_token={token}&_page=/apps/shop/environment&{fields}");
         let headers = format!("Connection: close\r\nContent-Length: {}", body.len());
