@@ -10,30 +10,30 @@ use clap::{Command as ClapCommand, Parser};
 use crate::error::Error;
 
 /// Usage of the program.
-const USAGE: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]";
+pub const USAGE: &str = "usage: flynn [-a <app>] [-c <cluster>] <command> [<args>...]";
 
 /// The global options, the command and its unparsed arguments.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Invocation {
+pub struct Invocation {
     /// The last `-a` before the command, so that it can override the one in a shell alias.
-    pub(crate) app: Option<String>,
+    pub app: Option<String>,
     /// `-c`.
-    pub(crate) cluster: Option<String>,
-    pub(crate) command: String,
-    pub(crate) rest: Vec<String>,
+    pub cluster: Option<String>,
+    pub command: String,
+    pub rest: Vec<String>,
 }
 
 /// Help, version or usage text for stdout, with the exit status.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct EarlyExit {
+pub struct EarlyExit {
     pub(crate) text: String,
-    pub(crate) status: u8,
+    pub status: u8,
     /// The usage error, for stderr.
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }
 
 impl EarlyExit {
-    fn bad_usage(usage: &str, reason: Option<String>) -> Self {
+    pub fn bad_usage(usage: &str, reason: Option<String>) -> Self {
         Self { text: format!("{usage}\n"), status: 1, reason }
     }
 
@@ -44,7 +44,7 @@ impl EarlyExit {
 
 impl Invocation {
     /// Parses the arguments after the program's name.
-    pub(crate) fn parse(words: Vec<String>) -> Result<Self, EarlyExit> {
+    pub fn parse(words: Vec<String>) -> Result<Self, EarlyExit> {
         let mut invocation = Self::default();
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
@@ -108,7 +108,7 @@ fn attached_value(word: &str) -> Option<&str> {
 }
 
 /// Parses a command's own arguments.
-pub(crate) fn parse<T: Parser>(name: &'static str, rest: &[String]) -> Result<T, EarlyExit> {
+pub fn parse<T: Parser>(name: &'static str, rest: &[String]) -> Result<T, EarlyExit> {
     let mut command = definition::<T>(name);
     let parsed =
         command.try_get_matches_from_mut(rest).and_then(|matches| T::from_arg_matches(&matches));
@@ -149,46 +149,4 @@ fn render_usage(command: &mut ClapCommand) -> String {
     let usage = command.render_usage().to_string();
     let lines: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
     format!("usage: {}", lines.join("\n       "))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse_words(words: &str) -> Result<Invocation, EarlyExit> {
-        Invocation::parse(words.split_whitespace().map(str::to_owned).collect())
-    }
-
-    #[test]
-    fn global_options_come_before_the_command() {
-        for words in [
-            "-a demo -c x ps -a",
-            "-ademo -cx ps -a",
-            "--app demo --cluster=x ps -a",
-            "--ap=demo --clus x ps -a",
-        ] {
-            let invocation = parse_words(words).unwrap();
-            assert_eq!(invocation.app.as_deref(), Some("demo"), "{words}");
-            assert_eq!(invocation.cluster.as_deref(), Some("x"), "{words}");
-            assert_eq!(
-                (invocation.command.as_str(), invocation.rest.join(" ").as_str()),
-                ("ps", "-a")
-            );
-        }
-    }
-
-    #[test]
-    fn bad_usage_shows_the_usage_and_fails() {
-        for (words, reason) in [
-            ("", None),
-            ("--bogus=secret ps", Some("unknown option --bogus")),
-            ("-x", Some("unknown option -x")),
-            ("-a", Some("-a requires a value")),
-        ] {
-            let exit = EarlyExit::bad_usage(USAGE, reason.map(str::to_owned));
-            assert_eq!(parse_words(words), Err(exit), "{words:?}");
-        }
-        assert_eq!(parse_words("--version").unwrap_err().status, 0);
-        assert_eq!(parse_words("-h").unwrap_err().status, 0);
-    }
 }

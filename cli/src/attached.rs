@@ -2,7 +2,7 @@
 //! output, and exits with the job's status. An unknown status is a failure.
 
 mod input;
-mod output;
+pub(crate) mod output;
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -29,7 +29,7 @@ pub fn ignore_proxy() {
 }
 
 /// Creates a client for the cluster's controller. Sends no request.
-pub(crate) fn connect(cluster: &Cluster) -> Result<Controller, Error> {
+pub fn connect(cluster: &Cluster) -> Result<Controller, Error> {
     connect_as(cluster, None)
 }
 

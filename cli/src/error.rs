@@ -20,7 +20,7 @@ pub(crate) const NOT_FOUND: &str = "controller: resource not found";
 
 /// Why a command failed. `Display` omits the `error:` prefix.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Error {
+pub enum Error {
     #[error("{0}")]
     Message(String),
     /// A message that the original client defines.
@@ -120,7 +120,7 @@ impl Error {
         error.missing_kind().map_or_else(has_text, |kind| kind == "app")
     }
 
-    pub(crate) fn status(&self) -> u8 {
+    pub fn status(&self) -> u8 {
         if let Self::Status(status) | Self::Ended { status, .. } = self.without_hints() {
             return *status;
         }
@@ -128,7 +128,7 @@ impl Error {
     }
 
     /// The complete text for stderr.
-    pub(crate) fn message(&self) -> Option<String> {
+    pub fn message(&self) -> Option<String> {
         let prefix = match self.without_hints() {
             // Only its hints are new.
             Self::Status(_) => return Some(self.description().split_once('\n')?.1.to_owned()),

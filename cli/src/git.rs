@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum GitError {
+pub enum GitError {
     #[error("Executable 'git' was not found. Use --no-git to skip git configuration")]
     NotFound,
     #[error("could not run git")]
@@ -15,26 +15,26 @@ pub(crate) enum GitError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Remote {
-    pub(crate) name: String,
+pub struct Remote {
+    pub name: String,
     /// The URL for pushes.
     pub(crate) url: String,
 }
 
 /// git in one directory.
 #[derive(Clone, Debug)]
-pub(crate) struct Git {
+pub struct Git {
     directory: PathBuf,
     home: Option<PathBuf>,
 }
 
 impl Git {
-    pub(crate) fn new(directory: &Path, home: Option<&Path>) -> Self {
+    pub fn new(directory: &Path, home: Option<&Path>) -> Self {
         Self { directory: directory.to_owned(), home: home.map(Path::to_owned) }
     }
 
     /// Whether the directory is in a repository; false if git is not installed.
-    pub(crate) fn in_repository(&self) -> bool {
+    pub fn in_repository(&self) -> bool {
         self.run(&["rev-parse", "--git-dir"]).is_ok_and(|output| output.status.success())
     }
 
@@ -44,32 +44,32 @@ impl Git {
     }
 
     /// All remotes with a push URL.
-    pub(crate) fn push_remotes(&self) -> Result<Vec<Remote>, GitError> {
+    pub fn push_remotes(&self) -> Result<Vec<Remote>, GitError> {
         let output = self.expect("remote", &["remote", "-v"])?;
         Ok(String::from_utf8_lossy(&output.stdout).lines().filter_map(push_remote).collect())
     }
 
     /// The URL of the remote of this name.
-    pub(crate) fn remote_url(&self, remote: &str) -> Option<String> {
+    pub fn remote_url(&self, remote: &str) -> Option<String> {
         self.config_value(&format!("remote.{remote}.url"))
     }
 
     /// A value of the repository's or the user's configuration.
-    pub(crate) fn config_value(&self, key: &str) -> Option<String> {
+    pub fn config_value(&self, key: &str) -> Option<String> {
         let output = self.run(&["config", "--get", key]).ok()?;
         let value = String::from_utf8_lossy(&output.stdout).trim_end_matches('\n').to_owned();
         (output.status.success() && !value.is_empty()).then_some(value)
     }
 
     /// Adds the remote, replacing one of the same name.
-    pub(crate) fn set_remote(&self, remote: &str, url: &str) -> Result<(), GitError> {
+    pub fn set_remote(&self, remote: &str, url: &str) -> Result<(), GitError> {
         if self.remote_url(remote).is_some() {
             self.remove_remote(remote)?;
         }
         self.expect("remote add", &["remote", "add", "--", remote, url]).map(drop)
     }
 
-    pub(crate) fn remove_remote(&self, remote: &str) -> Result<(), GitError> {
+    pub fn remove_remote(&self, remote: &str) -> Result<(), GitError> {
         self.expect("remote remove", &["remote", "remove", "--", remote]).map(drop)
     }
 
@@ -81,7 +81,7 @@ impl Git {
     }
 
     /// Sets a value of the user's configuration.
-    pub(crate) fn set_global(&self, key: &str, value: &OsStr) -> Result<(), GitError> {
+    pub fn set_global(&self, key: &str, value: &OsStr) -> Result<(), GitError> {
         let fixed = ["config", "--global", "--replace-all", key].map(OsStr::new);
         let output = self.start(&[&fixed[..], &[value]].concat())?;
         succeeded("config", output).map(drop)
@@ -94,7 +94,7 @@ impl Git {
     }
 
     /// Removes a section of the user's configuration if it exists.
-    pub(crate) fn drop_global_section(&self, section: &str) {
+    pub fn drop_global_section(&self, section: &str) {
         let _ = self.run(&["config", "--global", "--remove-section", section]);
     }
 
@@ -102,7 +102,7 @@ impl Git {
         succeeded(action, self.run(args)?)
     }
 
-    fn run(&self, args: &[&str]) -> Result<Output, GitError> {
+    pub fn run(&self, args: &[&str]) -> Result<Output, GitError> {
         self.start(&args.iter().map(OsStr::new).collect::<Vec<_>>())
     }
 
@@ -135,40 +135,4 @@ fn push_remote(line: &str) -> Option<Remote> {
     let (name, rest) = line.split_once('\t')?;
     let url = rest.strip_suffix(" (push)")?;
     Some(Remote { name: name.to_owned(), url: url.to_owned() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn remotes_are_added_replaced_and_removed() {
-        let dir = tempfile::tempdir().unwrap();
-        let git = Git::new(dir.path(), Some(dir.path()));
-        assert!(!git.in_repository());
-        git.run(&["init", "-q"]).unwrap();
-        assert!(git.in_repository());
-        git.set_remote("flynn", "https://git.a.test/demo.git").unwrap();
-        git.set_remote("flynn", "https://git.a.test/other.git").unwrap();
-        git.set_remote("\"\"", "https://git.a.test/odd.git").unwrap();
-        let names: Vec<_> =
-            git.push_remotes().unwrap().into_iter().map(|remote| remote.name).collect();
-        assert_eq!(names, ["\"\"", "flynn"]);
-        assert_eq!(git.remote_url("flynn").unwrap(), "https://git.a.test/other.git");
-        git.remove_remote("flynn").unwrap();
-        assert_eq!(git.remote_url("flynn"), None);
-        assert!(matches!(git.remove_remote("flynn"), Err(GitError::Failed { .. })));
-    }
-
-    #[test]
-    fn global_config_is_written_to_home() {
-        let dir = tempfile::tempdir().unwrap();
-        let git = Git::new(dir.path(), Some(dir.path()));
-        git.set_global("http.https://git.a.test.sslCAInfo", OsStr::new("/x.pem")).unwrap();
-        let written = std::fs::read_to_string(dir.path().join(".gitconfig")).unwrap();
-        assert!(written.contains("[http \"https://git.a.test\"]"), "{written}");
-        git.drop_global_section("http.https://git.a.test");
-        git.drop_global_section("http.https://git.a.test");
-        assert_eq!(git.config_value("http.https://git.a.test.sslCAInfo"), None);
-    }
 }

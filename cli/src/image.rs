@@ -1,11 +1,11 @@
 //! Reads container images from a file, a local Docker or Podman, or a registry.
 
-mod archive;
+pub(crate) mod archive;
 mod engine;
-mod layout;
-mod login;
+pub(crate) mod layout;
+pub(crate) mod login;
 mod pull;
-mod registry;
+pub(crate) mod registry;
 
 use std::io;
 
@@ -31,13 +31,13 @@ pub(crate) type Blob = BoxStream<'static, io::Result<Bytes>>;
 
 /// An image's manifest and configuration. Layers are read from the source on demand.
 #[derive(Debug)]
-pub(crate) struct Image {
+pub struct Image {
     /// The exact bytes of the manifest, which determine the image's digest.
     pub(crate) document: Vec<u8>,
-    pub(crate) manifest: Manifest,
+    pub manifest: Manifest,
     /// The exact bytes of the configuration.
     pub(crate) config_document: Vec<u8>,
-    pub(crate) config: ImageConfig,
+    pub config: ImageConfig,
     source: Source,
 }
 

@@ -16,6 +16,8 @@ mod error;
 mod git;
 mod heroku;
 mod image;
+#[doc(hidden)]
+pub mod internals;
 mod program;
 mod progress;
 mod prompt;

@@ -13,10 +13,10 @@ const ERASE: &str = "\r\x1b[K";
 
 /// One line on standard error. Clones share it, and the default shows nothing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress(Option<Arc<Mutex<Line>>>);
+pub struct Progress(pub Option<Arc<Mutex<Line>>>);
 
 #[derive(Debug)]
-struct Line {
+pub struct Line {
     bytes: u64,
     total: Option<u64>,
     /// What the server is doing.
@@ -31,10 +31,10 @@ impl Progress {
         // A dumb terminal cannot erase the line.
         let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
         let is_shown = !quiet && !is_dumb && io::stderr().is_terminal();
-        Self(is_shown.then(|| Arc::new(Mutex::new(Line::new()))))
+        Self(is_shown.then(|| Arc::new(Mutex::new(Line::default()))))
     }
 
-    fn line(&self) -> Option<MutexGuard<'_, Line>> {
+    pub fn line(&self) -> Option<MutexGuard<'_, Line>> {
         Some(self.0.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -47,7 +47,7 @@ impl Progress {
         }
     }
 
-    pub(crate) fn set_total(&self, bytes: u64) {
+    pub fn set_total(&self, bytes: u64) {
         self.update(|line| line.total = Some(bytes));
     }
 
@@ -55,7 +55,7 @@ impl Progress {
         self.update(|line| line.bytes += bytes as u64);
     }
 
-    pub(crate) fn set_phase(&self, phase: &str) {
+    pub fn set_phase(&self, phase: &str) {
         self.update(|line| line.phase = phase.replace(char::is_control, " "));
     }
 
@@ -75,19 +75,21 @@ impl Progress {
     }
 
     /// Counts the bytes that are written to `output`.
-    pub(crate) fn counting<'a>(&'a self, output: &'a mut dyn Write) -> impl Write + 'a {
+    pub fn counting<'a>(&'a self, output: &'a mut dyn Write) -> impl Write + 'a {
         Counting { progress: self, output }
     }
 }
 
-impl Line {
-    fn new() -> Self {
+impl Default for Line {
+    fn default() -> Self {
         let now = Instant::now();
         let phase = String::new();
         Self { bytes: 0, total: None, phase, started: now, updated: now, is_visible: false }
     }
+}
 
-    fn text(&self) -> String {
+impl Line {
+    pub fn text(&self) -> String {
         let size = |bytes: u64| format_size(i64::try_from(bytes).unwrap_or(i64::MAX));
         let total = self.total.map(|total| format!(" of {}", size(total))).unwrap_or_default();
         let colon = if self.phase.is_empty() { "" } else { ": " };
@@ -115,23 +117,5 @@ impl Write for Counting<'_> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.output.flush()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_line_has_bytes_total_and_phase() {
-        let progress = Progress(Some(Arc::new(Mutex::new(Line::new()))));
-        progress.set_total(4096);
-        progress.counting(&mut Vec::new()).write_all(&[0; 1024]).unwrap();
-        progress.set_phase("loading\ntables");
-        let text = progress.line().unwrap().text();
-        assert!(
-            text.starts_with("1kB of 4kB in ") && text.ends_with(" s: loading tables"),
-            "{text}"
-        );
     }
 }

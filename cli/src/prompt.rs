@@ -1,6 +1,6 @@
 //! The confirmation prompt of destructive commands.
 
-mod secret;
+pub(crate) mod secret;
 
 use crate::context::Context;
 use crate::error::Error;

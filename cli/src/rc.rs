@@ -11,7 +11,7 @@ pub(crate) const TOKEN_PREFIX: &str = "flynn_";
 
 /// Why the file could not be used or changed.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum RcError {
+pub enum RcError {
     #[error("cannot locate the config file: neither FLYNNRC nor HOME is set")]
     NoPath,
     #[error("could not read {}", path.display())]
@@ -43,22 +43,22 @@ impl RcError {
 
 /// One block of the file.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Cluster {
+pub struct Cluster {
     /// The name for `-c`.
-    pub(crate) name: String,
+    pub name: String,
     /// The cluster key, a token or a session. Empty after a logout.
-    pub(crate) key: String,
+    pub key: String,
     /// Base64 SHA-256 of the server's certificate. If empty, the system's roots are trusted.
-    pub(crate) tls_pin: String,
-    pub(crate) controller_url: String,
+    pub tls_pin: String,
+    pub controller_url: String,
     /// Prefix of the git remotes; empty when git was not set up.
-    pub(crate) git_url: String,
+    pub git_url: String,
     /// Where images are pushed to.
-    pub(crate) image_url: String,
+    pub image_url: String,
     /// Where images were pushed to by older versions.
-    pub(crate) docker_push_url: String,
+    pub docker_push_url: String,
     /// The OAuth issuer of clusters with accounts; kept, not used.
-    pub(crate) oauth_url: String,
+    pub oauth_url: String,
 }
 
 impl std::fmt::Debug for Cluster {
@@ -96,13 +96,13 @@ impl Cluster {
     }
 
     /// The host of the git remotes.
-    pub(crate) fn git_host(&self) -> Option<&str> {
+    pub fn git_host(&self) -> Option<&str> {
         let rest = self.git_url.split_once("://")?.1;
         rest.split('/').next().filter(|host| !host.is_empty())
     }
 
     /// The app a git remote's URL names, when it is one of this cluster.
-    pub(crate) fn app_of_remote<'a>(&self, url: &'a str) -> Option<&'a str> {
+    pub fn app_of_remote<'a>(&self, url: &'a str) -> Option<&'a str> {
         if self.git_url.is_empty() {
             return None;
         }
@@ -112,11 +112,11 @@ impl Cluster {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Rc {
+pub struct Rc {
     /// The cluster used when none is named; may be empty.
-    pub(crate) default: String,
+    pub default: String,
     /// In the order of the file.
-    pub(crate) clusters: Vec<Cluster>,
+    pub clusters: Vec<Cluster>,
 }
 
 impl Rc {
@@ -125,7 +125,7 @@ impl Rc {
     }
 
     /// The named cluster, else the default, else the first.
-    pub(crate) fn choose(&self, name: Option<&str>) -> Result<&Cluster, RcError> {
+    pub fn choose(&self, name: Option<&str>) -> Result<&Cluster, RcError> {
         if self.clusters.is_empty() {
             return Err(RcError::Empty);
         }
@@ -137,7 +137,7 @@ impl Rc {
     }
 
     /// Appends a cluster. With `force` it replaces the one block it conflicts with.
-    pub(crate) fn add(&mut self, new: Cluster, force: bool) -> Result<(), RcError> {
+    pub fn add(&mut self, new: Cluster, force: bool) -> Result<(), RcError> {
         let conflicts: Vec<(usize, RcError)> = self
             .clusters
             .iter()
@@ -191,64 +191,5 @@ fn conflict(old: &Cluster, new: &Cluster) -> Option<RcError> {
         Some(RcError::UrlTaken(new.docker_push_url.clone()))
     } else {
         None
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn cluster(name: &str, domain: &str) -> Cluster {
-        Cluster {
-            name: name.to_owned(),
-            controller_url: format!("https://controller.{domain}"),
-            git_url: format!("https://git.{domain}"),
-            ..Cluster::default()
-        }
-    }
-
-    #[test]
-    fn the_default_then_the_first_is_chosen() {
-        let mut rc = Rc::default();
-        assert_eq!(rc.choose(None).unwrap_err().to_string(), "no clusters configured");
-        rc.clusters = vec![cluster("a", "a.test"), cluster("b", "b.test")];
-        assert_eq!(rc.choose(None).unwrap().name, "a");
-        rc.default = "b".to_owned();
-        assert_eq!(rc.choose(None).unwrap().name, "b");
-        assert_eq!(rc.choose(Some("a")).unwrap().name, "a");
-        assert_eq!(rc.choose(Some("zz")).unwrap_err().to_string(), "unknown cluster \"zz\"");
-    }
-
-    #[test]
-    fn force_replaces_one_block_but_never_two() {
-        let mut rc = Rc {
-            default: String::new(),
-            clusters: vec![cluster("a", "a.test"), cluster("b", "b.test")],
-        };
-        let again = rc.add(cluster("a", "c.test"), false).unwrap_err();
-        assert_eq!(again.to_string(), "Cluster \"a\" already exists in ~/.flynnrc");
-        let url = rc.add(cluster("c", "a.test"), false).unwrap_err();
-        assert_eq!(
-            url.to_string(),
-            "A cluster with the URL \"https://git.a.test\" already exists in ~/.flynnrc"
-        );
-        assert!(matches!(rc.add(cluster("a", "b.test"), true), Err(RcError::ManyConflicts)));
-        rc.add(cluster("a", "c.test"), true).unwrap();
-        let names: Vec<_> = rc.clusters.iter().map(|cluster| cluster.name.as_str()).collect();
-        assert_eq!(names, ["b", "a"]);
-    }
-
-    #[test]
-    fn only_remotes_of_the_cluster_name_apps() {
-        let one = cluster("a", "a.test");
-        assert_eq!(one.app_of_remote("https://git.a.test/demo.git"), Some("demo"));
-        assert_eq!(one.app_of_remote("https://git.b.test/demo.git"), None);
-        assert_eq!(one.app_of_remote("https://git.a.test/demo"), None);
-        assert_eq!(
-            Cluster::default().app_of_remote("/srv/demo.git"),
-            None,
-            "an absolute path is not an app"
-        );
-        assert_eq!(one.git_host(), Some("git.a.test"));
     }
 }

@@ -1,7 +1,7 @@
 //! Formats times and exit statuses. Performs no I/O.
 
-mod exit;
-mod time;
+pub(crate) mod exit;
+pub(crate) mod time;
 
 pub(crate) use exit::{describe_exit, fatal_signal};
 pub(crate) use time::{ago, go_duration, go_time, parse_seconds};

@@ -1,34 +1,9 @@
 //! Suggestions for mistyped command names.
 
 /// The closest word within one edit per three characters, and at most two edits.
-pub(crate) fn nearest<'a>(
-    typed: &str,
-    words: impl IntoIterator<Item = &'a str>,
-) -> Option<&'a str> {
+pub fn nearest<'a>(typed: &str, words: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let letters = typed.chars().count();
     let allowed = letters.div_ceil(3).min(2).min(letters.saturating_sub(1));
     let near = words.into_iter().map(|word| (strsim::osa_distance(typed, word), word));
     near.filter(|(distance, _)| *distance <= allowed).min().map(|(_, word)| word)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_typos_get_suggestions() {
-        let words = ["scale", "ps", "log", "run", "release", "route", "env"];
-        for (typed, want) in [
-            ("scael", Some("scale")),
-            ("logs", Some("log")),
-            ("relase", Some("release")),
-            ("routes", Some("route")),
-            ("enb", Some("env")),
-            ("foo", None),
-            ("x", None),
-            ("kubernetes", None),
-        ] {
-            assert_eq!(nearest(typed, words), want, "{typed}");
-        }
-    }
 }

@@ -1,7 +1,7 @@
 //! Decodes text files: UTF-8 with or without a byte order mark (BOM), or UTF-16 with one.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum DecodeError {
+pub enum DecodeError {
     #[error("line {0} is not valid UTF-8")]
     Utf8(usize),
     #[error("invalid UTF-16 after a UTF-16 byte order mark")]
@@ -9,7 +9,7 @@ pub(crate) enum DecodeError {
 }
 
 /// Returns the text without its BOM.
-pub(crate) fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
+pub fn decode(bytes: &[u8]) -> Result<String, DecodeError> {
     match bytes {
         [0xFF, 0xFE, rest @ ..] => utf16(rest, u16::from_le_bytes),
         [0xFE, 0xFF, rest @ ..] => utf16(rest, u16::from_be_bytes),
@@ -32,28 +32,4 @@ fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, DecodeError> 
     }
     let units = pairs.map(|pair| unit([pair[0], pair[1]]));
     char::decode_utf16(units).collect::<Result<_, _>>().map_err(|_| DecodeError::Utf16)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn byte_order_marks_are_stripped() {
-        let wide = |mark: [u8; 2], bytes: fn(u16) -> [u8; 2]| {
-            let units = "A=ü\n".encode_utf16().flat_map(bytes);
-            mark.into_iter().chain(units).collect::<Vec<u8>>()
-        };
-        let files = [
-            "A=ü\n".as_bytes().to_vec(),
-            "\u{feff}A=ü\n".as_bytes().to_vec(),
-            wide([0xFF, 0xFE], u16::to_le_bytes),
-            wide([0xFE, 0xFF], u16::to_be_bytes),
-        ];
-        for file in files {
-            assert_eq!(decode(&file).as_deref(), Ok("A=ü\n"));
-        }
-        assert_eq!(decode(b"A=1\nB=\xfc\n"), Err(DecodeError::Utf8(2)));
-        assert_eq!(decode(b"\xff\xfeA"), Err(DecodeError::Utf16));
-    }
 }

@@ -9,7 +9,7 @@ pub(crate) fn parse(text: &str) -> Result<DateTime<Utc>, &'static str> {
     parse_at(text, Utc::now())
 }
 
-pub(crate) fn parse_at(text: &str, now: DateTime<Utc>) -> Result<DateTime<Utc>, &'static str> {
+pub fn parse_at(text: &str, now: DateTime<Utc>) -> Result<DateTime<Utc>, &'static str> {
     let text = text.trim();
     if text.strip_prefix('-').and_then(age).is_some() {
         return Err("write the age without a minus sign, such as 2h");
@@ -45,39 +45,4 @@ fn absolute(text: &str) -> Option<DateTime<Utc>> {
             .or_else(|_| NaiveDateTime::parse_from_str(&text, form).map(|time| time.and_utc()))
             .ok()
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn ages_dates_and_times_are_parsed() {
-        let now = "2026-03-02T00:00:00Z".parse().unwrap();
-        for text in [
-            "86400s",
-            "1440m",
-            "24h",
-            "1d",
-            "86400 seconds ago",
-            "1440 minutes ago",
-            "24 hours ago",
-            " 1 day ago ",
-            "2026-03-01",
-            "2026-03-01 00:00",
-            "2026-03-01 00:00:00 UTC",
-            "2026-03-01T00:00:00.000Z",
-            "2026-03-01 00:00:00+00",
-            "2026-03-01T01:00:00.000000+01:00",
-            "2026-02-28 19:00 -0500",
-        ] {
-            assert_eq!(parse_at(text, now).ok(), "2026-03-01T00:00:00Z".parse().ok(), "{text}");
-        }
-        for text in ["4000000000d", "4000000000 days ago"] {
-            assert_eq!(parse_at(text, now), Ok(DateTime::UNIX_EPOCH));
-        }
-        for text in ["", "2", "h", "-2h", "1.5h", "2 h", "today", "14:30", "2026-03-01 14:30 CET"] {
-            assert!(parse_at(text, now).is_err(), "{text}");
-        }
-    }
 }

@@ -9,29 +9,29 @@ use clap::{Arg, Command};
 
 /// A command's arguments, split at the app options.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Scan {
+pub struct Scan {
     /// The value of each app option; empty if it has none.
-    pub(crate) apps: Vec<String>,
+    pub apps: Vec<String>,
     /// The arguments without the option.
-    pub(crate) rest: Vec<String>,
+    pub rest: Vec<String>,
     /// The end of `rest` that goes to a program, unless `--` precedes it.
-    pub(crate) forwarded: Option<Forwarded>,
+    pub forwarded: Option<Forwarded>,
     /// A name after the command's own `-a`, as in `flynn ps -a shop`.
     pub(crate) after_own_option: Option<String>,
 }
 
 /// The words for a program in a job.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Forwarded {
+pub struct Forwarded {
     /// The command with its subcommands, such as `pg psql`.
     pub(crate) command: String,
     /// Whether the program is a database client rather than the user's choice.
     pub(crate) is_console: bool,
-    pub(crate) words: Vec<String>,
+    pub words: Vec<String>,
 }
 
 impl Scan {
-    pub(crate) fn new(mut root: Command, words: &[String]) -> Self {
+    pub fn new(mut root: Command, words: &[String]) -> Self {
         // This copies global options to the subcommands.
         root.build();
         let (mut command, mut path) = (&root, vec![root.get_name()]);
@@ -110,49 +110,6 @@ fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, bool)> 
         let is_last = letters.as_str().is_empty();
         if takes_value(option) || is_last {
             return Some((option, takes_value(option) && is_last));
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `APPS | REST | FORWARDED`.
-    fn scan(line: &str) -> String {
-        let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
-        let command = crate::commands::Command::named(&words[0]).unwrap();
-        let Scan { apps, rest, forwarded, .. } = Scan::new(command.definition(), &words[1..]);
-        let forwarded = forwarded.map(|it| it.words).unwrap_or_default();
-        [apps, rest, forwarded].map(|words| words.join(" ")).join("|")
-    }
-
-    #[test]
-    fn the_app_option_is_taken_only_where_it_is_unambiguous() {
-        for (line, want) in [
-            ("env -a x", "x||"),
-            ("env -a=x set --app y A=1 --app=z", "x y z|set A=1|"),
-            ("env set -t web A=1 -a x", "x|set -t web A=1|"),
-            ("env set -t -a x", "|set -t -a x|"),
-            ("env unset -- -a x", "|unset -- -a x|"),
-            ("log -fn -a x", "|-fn -a x|"),
-            ("log -fn5 -a x", "x|-fn5|"),
-            ("log --num -a x", "|--num -a x|"),
-            ("log --number=5 -a x", "x|--number=5|"),
-            ("ps -a x", "|-a x|"),
-            ("ps -a --app x", "x|-a|"),
-            ("scale web=1 -a x", "|web=1 -a x|"),
-            ("run -a x -d ls -a y", "x|-d ls -a y|ls -a y"),
-            ("run -u root --app x ls", "x|-u root ls|ls"),
-            ("run -a x -- ls -a y", "x|-- ls -a y|"),
-            ("run -e ls -a y /tmp", "|-e ls -a y /tmp|-a y /tmp"),
-            ("pg -a x psql -a y", "x|psql -a y|-a y"),
-            ("pg psql --db z --app y", "|psql --db z --app y|--app y"),
-            ("pg psql -- -a y", "|psql -- -a y|"),
-            ("pg dump -f file -a x", "x|dump -f file|"),
-            ("redis redis-cli get key -a y", "|redis-cli get key -a y|get key -a y"),
-        ] {
-            assert_eq!(scan(line), want, "{line}");
         }
     }
 }

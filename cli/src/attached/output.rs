@@ -8,7 +8,7 @@ use crate::error::Error;
 
 /// A file that is being written.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub struct Output {
     file: File,
     /// The temporary and the final path; `None` for a device or pipe.
     names: Option<(PathBuf, PathBuf)>,
@@ -16,7 +16,7 @@ pub(crate) struct Output {
 
 impl Output {
     /// Creates a temporary file next to `path`, so that a failure leaves an existing file intact.
-    pub(crate) fn begin(path: &Path) -> Result<Self, Error> {
+    pub fn begin(path: &Path) -> Result<Self, Error> {
         open(path, 0o666).map_err(Error::io(format!("could not write {}", path.display())))
     }
 
@@ -26,7 +26,7 @@ impl Output {
     }
 
     /// Renames the file into place.
-    pub(crate) fn finish(mut self) -> Result<(), Error> {
+    pub fn finish(mut self) -> Result<(), Error> {
         let Some((partial, path)) = self.names.take() else { return Ok(()) };
         let synced = self.file.sync_all().or_else(|error| fall_back_to_fsync(error, &self.file));
         let done = synced.and_then(|()| std::fs::rename(&partial, &path));
@@ -39,7 +39,7 @@ impl Output {
 
 /// Handles an error of `sync_all`. On macOS that uses `F_FULLFSYNC`, which SMB shares do not support.
 #[cfg_attr(not(unix), expect(unused_variables, reason = "only Unix has fsync"))]
-pub(crate) fn fall_back_to_fsync(error: io::Error, file: &File) -> io::Result<()> {
+pub fn fall_back_to_fsync(error: io::Error, file: &File) -> io::Result<()> {
     #[cfg(unix)]
     if rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::NOTSUP) {
         return Ok(rustix::fs::fsync(file)?);
@@ -78,50 +78,5 @@ impl Drop for Output {
             // Best effort: it may have been removed already.
             let _ = std::fs::remove_file(partial);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn file_appears_only_when_complete() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("dump");
-        let files = || std::fs::read_dir(directory.path()).unwrap().count();
-        let mut output = Output::begin(&path).unwrap();
-        output.write_all(b"half").unwrap();
-        assert!(!path.exists());
-        drop(output);
-        assert_eq!(files(), 0);
-
-        std::fs::write(&path, "yesterday's").unwrap();
-        drop(Output::begin(&path).unwrap());
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), "yesterday's");
-        let mut output = Output::begin(&path).unwrap();
-        output.write_all(b"today's").unwrap();
-        output.finish().unwrap();
-        assert_eq!(std::fs::read_to_string(&path).unwrap(), "today's");
-        assert_eq!(files(), 1);
-        assert!(Output::begin(&directory.path().join("no/such/directory")).is_err());
-    }
-
-    #[cfg(unix)]
-    #[test]
-    fn only_an_unsupported_sync_is_retried() {
-        use rustix::io::Errno;
-        let file = tempfile::tempfile().unwrap();
-        fall_back_to_fsync(Errno::NOTSUP.into(), &file).unwrap();
-        // A second attempt would succeed although the data is lost.
-        assert!(fall_back_to_fsync(Errno::IO.into(), &file).is_err());
-    }
-
-    #[test]
-    fn devices_are_written_to_and_not_replaced() {
-        let mut output = Output::begin(Path::new("/dev/null")).unwrap();
-        output.write_all(b"x").unwrap();
-        output.finish().unwrap();
-        assert!(!std::fs::metadata("/dev/null").unwrap().is_file());
     }
 }

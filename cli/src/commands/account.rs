@@ -1,7 +1,7 @@
 //! What the commands for users, teams, access and tokens share.
 
 pub(super) mod credentials;
-pub(super) mod link;
+pub(crate) mod link;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use controller_api::{ClientError, Grant, GrantUpdate, REASON_UNVERIFIED_USER, Role, Timestamp};
@@ -24,7 +24,7 @@ pub(super) fn any_role() -> impl TypedValueParser<Value = Role> {
 }
 
 /// Parses a lifetime such as `90d` into seconds.
-pub(super) fn parse_lifetime(text: &str) -> Result<u64, String> {
+pub fn parse_lifetime(text: &str) -> Result<u64, String> {
     let units = [('m', 60), ('h', 3600), ('d', 86_400), ('y', 365 * 86_400)];
     let seconds = units.into_iter().find_map(|(unit, seconds): (char, u64)| {
         let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
@@ -146,18 +146,4 @@ pub(super) fn select<T>(
     }
     let missing = || Error::msg(format!("{kind} {wanted:?} not found"));
     items.pop().ok_or_else(|| missing().hint(format!("`{list}` lists the {kind}s")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lifetimes_are_parsed() {
-        assert_eq!(parse_lifetime("90d"), Ok(7_776_000));
-        assert_eq!(parse_lifetime("30m"), Ok(1800));
-        for text in ["", "d", "90", "0d", "-1d", "1.5h", "1w", "99999999999y"] {
-            assert!(parse_lifetime(text).is_err(), "{text}");
-        }
-    }
 }

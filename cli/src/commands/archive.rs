@@ -2,10 +2,10 @@
 //! failure leaves no partial archive.
 
 mod files;
-mod lossless;
+pub(crate) mod lossless;
 pub(super) mod resources;
-pub(super) mod routes;
-mod store_jobs;
+pub(crate) mod routes;
+pub(crate) mod store_jobs;
 pub(super) mod volumes;
 
 use std::fs::File;
@@ -21,10 +21,10 @@ pub(super) use lossless::Lossless;
 
 use crate::error::Error;
 
-pub(super) const APP: &str = "app.json";
+pub const APP: &str = "app.json";
 pub(super) const ROUTES: &str = "routes.json";
 pub(super) const MAINTENANCE_PAGE: &str = "maintenance-page.json";
-pub(super) const RELEASE: &str = "release.json";
+pub const RELEASE: &str = "release.json";
 pub(super) const ARTIFACTS: &str = "artifacts.json";
 pub(super) const FORMATION: &str = "formation.json";
 /// The schedules that commands have added. Those of `app.json` are a part of the release.
@@ -34,21 +34,21 @@ pub(super) const SCALING: &str = "scaling.json";
 
 /// The parts of an archive.
 #[derive(Debug)]
-pub(super) struct Parts {
+pub struct Parts {
     directory: TempDir,
     /// In the order of the archive.
-    names: Vec<String>,
+    pub names: Vec<String>,
 }
 
 impl Parts {
-    pub(super) fn new() -> Result<Self, Error> {
+    pub fn new() -> Result<Self, Error> {
         let directory =
             tempfile::tempdir().map_err(Error::io("cannot create a temporary directory"))?;
         Ok(Self { directory, names: Vec::new() })
     }
 
     /// The parts of a tar. Directories in entry names are ignored.
-    pub(super) fn read(input: impl io::Read) -> Result<Self, Error> {
+    pub fn read(input: impl io::Read) -> Result<Self, Error> {
         let mut parts = Self::new()?;
         let mut input = Tracked { input, has_ended: false, count: 0 };
         let unpacked = parts.unpack(&mut input);
@@ -89,7 +89,7 @@ impl Parts {
     }
 
     /// Adds a part and returns the path for its content.
-    pub(super) fn add(&mut self, name: &str) -> PathBuf {
+    pub fn add(&mut self, name: &str) -> PathBuf {
         if !self.has(name) {
             self.names.push(name.to_owned());
         }
@@ -100,18 +100,18 @@ impl Parts {
         self.names.iter().any(|known| known == name)
     }
 
-    pub(super) fn path(&self, name: &str) -> PathBuf {
+    pub fn path(&self, name: &str) -> PathBuf {
         self.directory.path().join(name)
     }
 
-    pub(super) fn add_json(&mut self, name: &str, value: &impl Serialize) -> Result<(), Error> {
+    pub fn add_json(&mut self, name: &str, value: &impl Serialize) -> Result<(), Error> {
         let text =
             serde_json::to_vec_pretty(value).map_err(|error| Error::msg(error.to_string()))?;
         std::fs::write(self.add(name), text).map_err(Error::io(format!("cannot write {name}")))
     }
 
     /// Parses a JSON part; None when the archive does not have it.
-    pub(super) fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
+    pub fn json<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, Error> {
         if !self.has(name) {
             return Ok(None);
         }
@@ -122,7 +122,7 @@ impl Parts {
     }
 
     /// Writes all parts as a tar with one directory.
-    pub(super) fn write(&self, directory: &str, output: &mut dyn Write) -> io::Result<()> {
+    pub fn write(&self, directory: &str, output: &mut dyn Write) -> io::Result<()> {
         let mut archive = tar::Builder::new(output);
         for name in &self.names {
             let mut file = File::open(self.path(name))?;
@@ -149,33 +149,5 @@ impl<R: io::Read> io::Read for Tracked<R> {
         self.count += count as u64;
         self.has_ended |= count == 0 && !buffer.is_empty();
         Ok(count)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn archives_round_trip() {
-        let mut parts = Parts::new().unwrap();
-        parts.add_json(APP, &["shop"]).unwrap();
-        std::fs::write(parts.add("a.layer"), "bytes").unwrap();
-        let mut archive = Vec::new();
-        parts.write("shop", &mut archive).unwrap();
-        let read = Parts::read(archive.as_slice()).unwrap();
-        assert_eq!(read.names, [APP, "a.layer"]);
-        assert_eq!(read.json::<Vec<String>>(APP).unwrap(), Some(vec!["shop".to_owned()]));
-        assert_eq!(std::fs::read_to_string(read.path("a.layer")).unwrap(), "bytes");
-        assert_eq!(read.json::<String>(RELEASE).unwrap(), None);
-        // Inside an entry, inside its padding, between two entries, and before the end marker.
-        for length in [515, 700, 1024, 2048] {
-            let error = Parts::read(&archive[..length]).unwrap_err().to_string();
-            assert!(error.contains(&format!("truncated after {length} bytes")), "{error}");
-        }
-        for (input, reason) in [(&[][..], "is empty"), (&[b'x'; 600], "not a tar archive")] {
-            let error = Parts::read(input).unwrap_err().to_string();
-            assert!(error.contains(reason), "{error}");
-        }
     }
 }

@@ -1,6 +1,6 @@
 //! `flynn cluster`: manages the configured clusters and the default one.
 
-pub(super) mod add;
+pub(crate) mod add;
 pub(crate) mod backup;
 mod blobs;
 mod doctor;

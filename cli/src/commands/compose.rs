@@ -1,7 +1,7 @@
 //! `flynn compose`: runs a compose project as a group of apps.
 
 pub(super) mod apply;
-mod git;
+pub(crate) mod git;
 pub(super) mod project;
 mod status;
 

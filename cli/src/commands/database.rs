@@ -4,7 +4,7 @@ pub(super) mod credentials;
 pub(super) mod fork;
 mod info;
 mod reset;
-mod servers;
+pub(crate) mod servers;
 pub(super) mod transfer;
 mod tunnel;
 

@@ -245,7 +245,7 @@ pub(super) async fn push(
 }
 
 /// Parses `TYPE=COMMAND`. A command with shell syntax is run through a shell.
-fn process(text: &str) -> Result<(String, Vec<String>)> {
+pub fn process(text: &str) -> Result<(String, Vec<String>)> {
     let invalid = || {
         Error::msg(format!("invalid process type {text:?}: expected TYPE=COMMAND"))
             .hint("for example --process \"worker=bin/work --all\"")
@@ -263,7 +263,7 @@ fn process(text: &str) -> Result<(String, Vec<String>)> {
 }
 
 /// Reads `linux/arm64` or `linux/arm64/v8`.
-fn platform(text: &str) -> Result<Platform> {
+pub fn platform(text: &str) -> Result<Platform> {
     let mut parts = text.splitn(3, '/').map(str::to_owned);
     let (os, architecture) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
     if os.is_empty() || architecture.is_empty() {
@@ -272,28 +272,4 @@ fn platform(text: &str) -> Result<Platform> {
         )));
     }
     Ok(Platform { os, architecture, variant: parts.next().unwrap_or_default() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn process_types_are_parsed() {
-        let read = |text| process(text).map_err(|error| error.to_string());
-        let worker = |words: &[&str]| {
-            Ok(("worker".to_owned(), words.iter().map(|word| (*word).to_owned()).collect()))
-        };
-        assert_eq!(read("worker=bin/work  --all a=b"), worker(&["bin/work", "--all", "a=b"]));
-        assert_eq!(read("worker=a && b"), worker(&["/bin/sh", "-c", "a && b"]));
-        for text in ["worker", "=a", "worker=", "worker= ", "a b=c"] {
-            assert!(read(text).unwrap_err().contains("invalid process type"), "{text}");
-        }
-    }
-
-    #[test]
-    fn platforms_are_parsed() {
-        assert_eq!(platform("linux/arm64/v8").unwrap().to_string(), "linux/arm64/v8");
-        assert!(platform("arm64").is_err() && platform("linux/").is_err());
-    }
 }

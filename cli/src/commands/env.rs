@@ -1,6 +1,6 @@
 //! `flynn env`: the environment of the app's processes. Every change is a new release.
 
-pub(super) mod listing;
+pub(crate) mod listing;
 mod shared;
 
 use std::collections::BTreeMap;

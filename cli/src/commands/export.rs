@@ -1,6 +1,6 @@
 //! `flynn export`: an app with its code, settings, databases and volumes as one file, or its code as a container image.
 
-mod image;
+pub(crate) mod image;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

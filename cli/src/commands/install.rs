@@ -7,7 +7,7 @@ pub(crate) mod domain;
 mod package;
 mod release;
 mod restore;
-mod ssh;
+pub(crate) mod ssh;
 mod wireguard;
 
 use std::net::Ipv4Addr;

@@ -84,7 +84,7 @@ const NO_ROUTE: &str = "git over SSH has no route. A cluster admin can add one w
     `flynn -a gitreceive route add tcp -s gitreceive-ssh -p 2222`.";
 
 /// Only text that is known not to be a secret is sent.
-fn require_public(file: &str, text: &str) -> Result<()> {
+pub fn require_public(file: &str, text: &str) -> Result<()> {
     let private = || Error::msg(format!("{file} is a private key, which was not sent"));
     if text.contains("PuTTY-User-Key-File") {
         return Err(private().hint("`puttygen -L FILE` prints its public key"));
@@ -147,24 +147,4 @@ fn list(keys: &[SshKey], context: &mut Context<'_>) -> Result<()> {
         ]);
     }
     context.print(&table.render())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_public_keys_are_sent() {
-        require_public("f", "# laptop\r\n\r\nssh-ed25519\tAAAAC3Nz\tada\r\n").unwrap();
-        for (text, expected) in [
-            ("PuTTY-User-Key-File-3: ssh-ed25519\nAAAAC3Nz\n", "is a private key"),
-            ("-----BEGIN OPENSSH PRIVATE KEY-----\n", "is a private key"),
-            ("ssh-ed25519 AAAAC3Nz\nPASSWORD=secret\n", "is not a public key"),
-        ] {
-            assert!(
-                require_public("f", text).unwrap_err().to_string().contains(expected),
-                "{text}"
-            );
-        }
-    }
 }

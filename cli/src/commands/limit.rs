@@ -1,6 +1,6 @@
 //! `flynn limit`: shows and sets the per-job resource limits of process types.
 
-mod value;
+pub(crate) mod value;
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ async fn list(process_type: Option<&str>, json: bool, context: &mut Context<'_>)
 }
 
 /// `web:`, then one cell for each kind with a limit, by name.
-fn row(name: &str, resources: &Resources) -> Vec<String> {
+pub fn row(name: &str, resources: &Resources) -> Vec<String> {
     let limits = resources.0.iter().filter_map(|(kind, resource)| match kind.as_str() {
         "memory" | "temp_disk" => Some(format!("{kind}={}", format_size(resource.limit?))),
         _ => Some(format!("{kind}={}", resource.limit?)),
@@ -117,7 +117,7 @@ pub(super) fn apply(limits: &[Limit], resources: &mut Resources) {
 }
 
 /// The default limits of a job.
-pub(super) fn defaults() -> Resources {
+pub fn defaults() -> Resources {
     let mut resources = Resources::default();
     let defaults = [
         (ResourceKind::Memory, 1 << 30),
@@ -129,18 +129,4 @@ pub(super) fn defaults() -> Resources {
         resources.set(kind, Some(value), Some(value));
     }
     resources
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_limits_are_listed_by_name() {
-        assert_eq!(
-            row("web", &defaults()),
-            ["web:", "cpu=1000", "max_fd=10000", "memory=1GB", "temp_disk=100MB"]
-        );
-        assert_eq!(row("worker", &Resources::default()), ["worker:", ""]);
-    }
 }

@@ -2,7 +2,7 @@
 //! aggregator or the controller has been replaced.
 
 pub(super) mod merged;
-mod printed;
+pub(crate) mod printed;
 mod router;
 mod search;
 

@@ -1,31 +1,31 @@
 //! The table of commands. Each module has one command's arguments and implementation.
 
 mod access;
-mod account;
+pub(crate) mod account;
 mod alert;
 mod apps;
-mod archive;
+pub(crate) mod archive;
 mod audit;
 mod build;
 mod check;
 pub(crate) mod cluster;
 mod completion;
-mod compose;
+pub(crate) mod compose;
 mod cp;
 mod create;
 mod cron;
 mod dashboard;
-mod database;
+pub(crate) mod database;
 mod delete;
 mod deploy;
-mod deploy_command;
+pub(crate) mod deploy_command;
 mod deploy_hook;
 mod deployment;
 mod docker;
 mod drain;
-mod env;
+pub(crate) mod env;
 mod exec;
-mod export;
+pub(crate) mod export;
 mod file;
 mod forge;
 mod git_credentials;
@@ -36,10 +36,10 @@ mod host_alias;
 mod import;
 mod info;
 pub(crate) mod install;
-mod key;
+pub(crate) mod key;
 mod kill;
-mod limit;
-mod log;
+pub(crate) mod limit;
+pub(crate) mod log;
 mod login;
 mod logout;
 mod maintenance;
@@ -48,24 +48,24 @@ mod metrics;
 mod mongodb;
 mod mysql;
 mod open;
-mod pg;
+pub(crate) mod pg;
 mod port;
 mod preview;
 mod process;
 mod promote;
 mod provider;
-mod ps;
-mod quota;
+pub(crate) mod ps;
+pub(crate) mod quota;
 mod redeploy;
 mod redis;
-mod release;
+pub(crate) mod release;
 mod remote;
 mod rename;
 mod resource;
 mod restart;
-mod route;
-mod run;
-mod scale;
+pub(crate) mod route;
+pub(crate) mod run;
+pub(crate) mod scale;
 mod sso;
 mod stop_timeout;
 mod team;
@@ -75,7 +75,7 @@ mod top;
 mod trust;
 mod user;
 mod version;
-mod volume;
+pub(crate) mod volume;
 mod whoami;
 
 use crate::arguments::{self, EarlyExit};
@@ -88,7 +88,7 @@ use crate::{heroku, similar};
 macro_rules! commands {
     ($($variant:ident $module:ident $name:literal $summary:literal $listed:literal;)*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub(crate) enum Command {
+        pub enum Command {
             $($variant,)*
         }
 
@@ -97,7 +97,7 @@ macro_rules! commands {
             pub(crate) const ALL: &'static [Self] = &[$(Self::$variant,)*];
 
             /// Looks up a command. There are no aliases.
-            pub(crate) fn named(name: &str) -> Option<Self> {
+            pub fn named(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|command| command.name() == name)
             }
 
@@ -116,7 +116,7 @@ macro_rules! commands {
             }
 
             /// Its arguments, subcommands and help texts.
-            pub(crate) fn definition(self) -> clap::Command {
+            pub fn definition(self) -> clap::Command {
                 let define = match self {
                     $(Self::$variant => arguments::definition::<$module::Args> as fn(_) -> _,)*
                 };

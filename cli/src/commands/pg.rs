@@ -2,7 +2,7 @@
 
 mod backups;
 mod fork;
-mod names;
+pub(crate) mod names;
 
 use std::path::PathBuf;
 
@@ -24,7 +24,7 @@ pub(super) const ENGINE: Engine = Engine {
 };
 
 /// The app's variable that names the app of its database.
-const DATABASE_APP: &str = "FLYNN_POSTGRES";
+pub const DATABASE_APP: &str = "FLYNN_POSTGRES";
 /// The provider of the databases, and the service of their servers.
 const PROVIDER: &str = "postgres";
 const NO_DATABASE: &str =

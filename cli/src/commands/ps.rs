@@ -109,7 +109,7 @@ fn shown_type(job: &Job) -> &str {
 }
 
 /// Why a job is pending, or how and when it exited.
-fn reason(job: &Job, now: chrono::DateTime<chrono::Utc>) -> String {
+pub fn reason(job: &Job, now: chrono::DateTime<chrono::Utc>) -> String {
     let Some(how) = how_it_exited(job) else { return job.host_error.clone().unwrap_or_default() };
     let when = ago(job.updated_at.map(|at| at.0), now);
     if when.is_empty() { how } else { format!("{how}, {when}") }
@@ -131,32 +131,4 @@ pub(super) fn how_it_exited(job: &Job) -> Option<String> {
 pub(super) fn shown_id(job: &Job) -> String {
     let id = job.id.as_ref().map(ToString::to_string);
     id.or_else(|| job.uuid.as_ref().map(ToString::to_string)).unwrap_or_default()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn reason_shows_exit_status_and_time() {
-        let now: chrono::DateTime<chrono::Utc> = "2026-01-01T00:05:00Z".parse().unwrap();
-        for (json, want) in [
-            (r#"{"state":"up"}"#, ""),
-            (r#"{"state":"pending","host_error":"not enough memory"}"#, "not enough memory"),
-            (r#"{"state":"down","exit_status":1}"#, "exit status 1, 5 minutes ago"),
-            (r#"{"state":"down","exit_status":0}"#, "exit status 0, 5 minutes ago"),
-            (
-                r#"{"state":"down","exit_status":143}"#,
-                "killed by signal 15 (SIGTERM), 5 minutes ago",
-            ),
-            (
-                r#"{"state":"down","exit_status":137,"host_error":"killed: out of memory (limit 1 GB)"}"#,
-                "killed: out of memory (limit 1 GB), 5 minutes ago",
-            ),
-        ] {
-            let mut job: Job = serde_json::from_str(json).unwrap();
-            job.updated_at = serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap();
-            assert_eq!(reason(&job, now), want);
-        }
-    }
 }

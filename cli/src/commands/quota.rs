@@ -87,7 +87,7 @@ fn field<'a>(limits: &'a mut QuotaLimits, name: &str) -> Result<&'a mut Option<u
 }
 
 /// Reads `NAME=LIMIT`. Memory other than 0 needs a unit.
-fn parse(text: &str) -> Result<(&str, Option<u64>)> {
+pub fn parse(text: &str) -> Result<(&str, Option<u64>)> {
     let invalid = || {
         Error::msg(format!("invalid quota {text:?}"))
             .hint("for example apps=10, memory=16GB or databases=5")
@@ -125,21 +125,4 @@ fn print(quota: &TeamQuota, context: &mut Context<'_>) -> Result<()> {
     context.stderr(format!(
         "Warning: team {team} exceeds its quota for {exceeded}. Nothing is stopped, but its usage cannot grow."
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn limits_are_counts_or_sizes_with_a_unit() {
-        for (text, want) in
-            [("apps=0", 0), ("databases=5", 5), ("memory=0", 0), ("memory=1.5GB", 3 << 29)]
-        {
-            assert_eq!(parse(text).unwrap().1, Some(want), "{text}");
-        }
-        for text in ["apps", "apps=", "apps=-1", "apps=1GB", "memory=16", "memory=-1GB", "cpu=1"] {
-            assert!(parse(text).is_err(), "{text}");
-        }
-    }
 }

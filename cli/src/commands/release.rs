@@ -1,7 +1,7 @@
 //! `flynn release`: lists, creates, shows, deletes and rolls back releases.
 
-mod history;
-mod merge;
+pub(crate) mod history;
+pub(crate) mod merge;
 mod remove;
 mod rollback;
 mod secrets;

@@ -2,15 +2,15 @@
 
 mod change;
 mod check;
-mod domain;
-mod key_pair;
+pub(crate) mod domain;
+pub(crate) mod key_pair;
 mod lookup;
-mod managed;
+pub(crate) mod managed;
 mod remove;
 mod rewrite;
 mod service;
-mod settings;
-mod validity;
+pub(crate) mod settings;
+pub(crate) mod validity;
 
 use controller_api::{Route, RouteKind};
 use kit_terminal::Table;

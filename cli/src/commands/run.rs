@@ -19,7 +19,7 @@ use crate::error::{Error, Result};
     <command> [<argument>...]\n\
     flynn run --process <type> [<options>] [--] [<command> [<argument>...]]"
 )]
-pub(crate) struct Args {
+pub struct Args {
     /// Run in the background; output goes to the app's log
     #[arg(short, long)]
     detached: bool,
@@ -40,7 +40,7 @@ pub(crate) struct Args {
     enable_log: bool,
     /// Resource limits, for example memory=512MB,cpu=0.5
     #[arg(long)]
-    limits: Option<String>,
+    pub limits: Option<String>,
     /// Device and capability profiles, for example kvm,loop
     #[arg(long)]
     profiles: Option<String>,
@@ -115,7 +115,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 /// Adds a hint if the command was not found and is a process type, which Heroku would run.
-fn explain_process_type(error: Error, command: &[String], release: &Release) -> Error {
+pub fn explain_process_type(error: Error, command: &[String], release: &Release) -> Error {
     let is_not_found = error.status() == 127 || matches!(error, Error::Message(_));
     match command {
         [name] if is_not_found && release.processes.contains_key(name) => {
@@ -132,7 +132,12 @@ fn explain_process_type(error: Error, command: &[String], release: &Release) -> 
 }
 
 /// `entrypoint` is the image's: as with `docker run`, it comes before the command.
-fn new_job(args: &Args, limits: &[Limit], release: &Release, entrypoint: Vec<String>) -> NewJob {
+pub fn new_job(
+    args: &Args,
+    limits: &[Limit],
+    release: &Release,
+    entrypoint: Vec<String>,
+) -> NewJob {
     let is_slug = release.is_slug();
     let entrypoint = match &args.entrypoint {
         Some(other) if other.is_empty() => Vec::new(),
@@ -186,91 +191,7 @@ pub(super) fn needs_shell(word: &str) -> bool {
     word.contains(|c: char| c.is_whitespace() || "|&;<>()$`\\\"'*?[]{}~#!".contains(c))
 }
 
-fn listed(text: Option<&str>) -> Vec<String> {
+pub fn listed(text: Option<&str>) -> Vec<String> {
     let items = text.into_iter().flat_map(|text| text.split(','));
     items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser as _;
-
-    use super::*;
-
-    fn job(words: &str, git: bool) -> NewJob {
-        let args =
-            Args::try_parse_from(words.split(' ').map(|word| word.replace('~', " "))).unwrap();
-        let mut release = Release::default();
-        if git {
-            release.meta.insert("git".into(), "true".into());
-        }
-        let limits = listed(args.limits.as_deref());
-        let limits: Vec<Limit> = limits.iter().map(|text| limit::parse(text).unwrap()).collect();
-        new_job(&args, &limits, &release, Vec::new())
-    }
-
-    #[test]
-    fn options_after_the_command_are_passed_through() {
-        let plain = job("run ls -l --detached", false);
-        assert_eq!(plain.args, ["ls", "-l", "--detached"]);
-        assert_eq!((plain.entrypoint.len(), plain.cmd.len()), (1, 2));
-        assert!(plain.release_env && plain.disable_log);
-        assert!(!job("run -l ls", false).disable_log);
-        assert!(!job("run -d ls", false).disable_log);
-        assert_eq!(job("run -e sh -- -c true", false).args, ["sh", "-c", "true"]);
-    }
-
-    #[test]
-    fn pushed_code_is_started_by_its_runner() {
-        assert_eq!(job("run bash", true).args, ["/runner/init", "bash"]);
-        assert_eq!(job("run /runner/init bash", true).args, ["/runner/init", "bash"]);
-    }
-
-    #[test]
-    fn commands_follow_the_entrypoint_of_an_image() {
-        let run = |words: &[&str]| {
-            let args = Args::try_parse_from(words).unwrap();
-            new_job(&args, &[], &Release::default(), vec!["/entry".to_owned()]).args
-        };
-        assert_eq!(run(&["run", "ls", "-l"]), ["/entry", "ls", "-l"]);
-        assert_eq!(run(&["run", "a && b"]), ["/entry", "/bin/sh", "-c", "a && b"]);
-        assert_eq!(run(&["run", "-e", "", "ls"]), ["ls"]);
-        assert_eq!(run(&["run", "-e", "sh", "-c", "a b"]), ["sh", "-c", "a b"]);
-    }
-
-    #[test]
-    fn single_argument_with_shell_syntax_uses_a_shell() {
-        let text = "echo a && echo $HOME";
-        assert_eq!(job("run echo~a~&&~echo~$HOME", false).args, ["/bin/sh", "-c", text]);
-        assert_eq!(
-            job("run echo~a~&&~echo~$HOME", true).args,
-            ["/runner/init", "bash", "-c", text]
-        );
-        assert_eq!(job("run echo a~b $HOME", true).args, ["/runner/init", "echo", "a b", "$HOME"]);
-        assert_eq!(job("run rails", true).args, ["/runner/init", "rails"]);
-        assert_eq!(job("run -e sh a~b", false).args, ["sh", "a b"]);
-    }
-
-    #[test]
-    fn a_process_type_in_place_of_a_command_gets_a_hint() {
-        let release = r#"{"meta":{"git":"true"},"processes":{"worker":{}}}"#;
-        let release: Release = serde_json::from_str(release).unwrap();
-        let message = |status, word: &str| {
-            explain_process_type(Error::Status(status), &[word.to_owned()], &release).message()
-        };
-        let hint =
-            "hint: worker is a process type: to run its command, use 'flynn run start worker'";
-        assert_eq!(message(127, "worker").as_deref(), Some(hint));
-        assert_eq!((message(1, "worker"), message(127, "other")), (None, None));
-    }
-
-    #[test]
-    fn limits_start_from_the_defaults() {
-        let resources = job("run --limits memory=200MB,max_fd=9000 true", false).resources;
-        let limit = |kind| resources.get(kind).limit;
-        assert_eq!(limit(host_api::ResourceKind::Memory), Some(200 << 20));
-        assert_eq!(limit(host_api::ResourceKind::MaxFd), Some(9000));
-        assert_eq!(limit(host_api::ResourceKind::Cpu), Some(1000));
-        assert!(job("run true", false).resources.0.is_empty());
-    }
 }

@@ -1,8 +1,8 @@
 //! `flynn scale`: shows and sets the number of jobs per process type, and the policies that change it.
 
 mod policy;
-mod progress;
-mod request;
+pub(crate) mod progress;
+pub(crate) mod request;
 mod wait;
 
 use std::collections::BTreeMap;

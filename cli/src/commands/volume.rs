@@ -161,7 +161,7 @@ impl From<VolumeError> for Error {
 }
 
 /// The notice for scaling a process type with volumes to more than one job.
-pub(super) fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
+pub fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
     let several = counts.iter().filter(|(_, count)| **count > 1);
     let mut with_volumes = several.filter_map(|(name, _)| {
         Some((name, release.processes.get(name)?.per_job_volumes().next()?))
@@ -181,19 +181,5 @@ pub(super) async fn warn_if_not_shared(
     match controller_api::missing_volumes_warning(&release, command) {
         Some(warning) => context.stderr(format!("warning: {warning}")),
         None => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn several_jobs_with_volumes_get_a_notice() {
-        let release = r#"{"processes":{"web":{"volumes":[{"path":"/data"}]},"worker":{}}}"#;
-        let release: Release = serde_json::from_str(release).unwrap();
-        let counts = |web| ProcessCounts::from([("web".to_owned(), web), ("worker".to_owned(), 3)]);
-        assert_eq!(not_shared(&release, &counts(1)), None);
-        assert!(not_shared(&release, &counts(2)).unwrap().contains("/data: they share no files"));
     }
 }

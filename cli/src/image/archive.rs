@@ -26,8 +26,8 @@ const MAX_ENTRIES: usize = 10_000;
 /// Bytes that are read at a time.
 const CHUNK_SIZE: usize = 256 << 10;
 /// The list of images that `docker save` writes, and the index of an OCI layout.
-const SAVED_IMAGES: &str = "manifest.json";
-const LAYOUT_INDEX: &str = "index.json";
+pub const SAVED_IMAGES: &str = "manifest.json";
+pub const LAYOUT_INDEX: &str = "index.json";
 
 /// The path in `oci-archive:FILE`, `docker-archive:FILE` or `oci:DIRECTORY`.
 pub(super) fn file_of(reference: &str) -> Option<&str> {
@@ -37,7 +37,7 @@ pub(super) fn file_of(reference: &str) -> Option<&str> {
 
 /// An archive with one image or several.
 #[derive(Debug)]
-pub(crate) struct Archive {
+pub struct Archive {
     /// The name used in messages.
     name: String,
     files: Files,
@@ -54,7 +54,7 @@ enum Files {
 
 /// A range of a file on disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Part {
+pub struct Part {
     file: PathBuf,
     offset: u64,
     size: u64,
@@ -70,7 +70,7 @@ struct SavedImage {
 
 impl Archive {
     /// Opens a tar, which may be compressed with gzip, or a directory.
-    pub(crate) fn open(path: &Path) -> Result<Self, Error> {
+    pub fn open(path: &Path) -> Result<Self, Error> {
         let name = path.display().to_string();
         if path.is_dir() {
             let files = Files::Directory(path.to_owned());
@@ -98,7 +98,7 @@ impl Archive {
     }
 
     /// The archive's only image, or the one for `platform`.
-    pub(crate) fn into_image(self, platform: &Platform) -> Result<Image, Error> {
+    pub fn into_image(self, platform: &Platform) -> Result<Image, Error> {
         if self.files.find(SAVED_IMAGES).is_some() {
             self.into_saved_image(platform)
         } else if self.files.find(LAYOUT_INDEX).is_some() {
@@ -220,7 +220,7 @@ impl Files {
 
 impl Part {
     /// The first `length` bytes, or all when there are fewer.
-    fn read(&self, length: u64) -> io::Result<Vec<u8>> {
+    pub fn read(&self, length: u64) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         self.reader()?.take(length).read_to_end(&mut bytes)?;
         Ok(bytes)
@@ -232,7 +232,7 @@ impl Part {
         Ok(file.take(self.size))
     }
 
-    fn digest(&self) -> io::Result<Digest> {
+    pub fn digest(&self) -> io::Result<Digest> {
         Ok(super::layout::hash(self.reader()?)?.0)
     }
 
@@ -248,7 +248,7 @@ fn index(name: &str, tar: &Path) -> Result<Files, Error> {
 }
 
 /// Indexes the files of a tar. Older Docker versions store a repeated layer once and link to it.
-fn parts(tar: &Path) -> io::Result<BTreeMap<String, Part>> {
+pub fn parts(tar: &Path) -> io::Result<BTreeMap<String, Part>> {
     let mut archive = tar::Archive::new(File::open(tar)?);
     let (mut parts, mut links) = (BTreeMap::new(), Vec::new());
     for (count, entry) in archive.entries_with_seek()?.enumerate() {
@@ -276,7 +276,7 @@ fn parts(tar: &Path) -> io::Result<BTreeMap<String, Part>> {
 }
 
 /// Resolves `.` and `..`. Returns `None` if the path escapes the archive.
-fn normalize(path: &Path) -> Option<String> {
+pub fn normalize(path: &Path) -> Option<String> {
     let mut names: Vec<&str> = Vec::new();
     for component in path.components() {
         match component {
@@ -299,83 +299,4 @@ fn gunzip(path: &Path) -> io::Result<NamedTempFile> {
     let mut unpacked = NamedTempFile::new()?;
     io::copy(&mut MultiGzDecoder::new(File::open(path)?), &mut unpacked)?;
     Ok(unpacked)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_stay_within_the_archive() {
-        let name = |text: &str| normalize(Path::new(text));
-        assert_eq!(name("./a/../b/layer.tar").as_deref(), Some("b/layer.tar"));
-        assert_eq!(name("../b"), None);
-        assert_eq!(name("/etc/passwd"), None);
-    }
-
-    #[test]
-    fn entries_and_links_are_read_in_place() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("image.tar");
-        let mut tar = tar::Builder::new(File::create(&path).unwrap());
-        let mut header = tar::Header::new_gnu();
-        header.set_size(5);
-        header.set_mode(0o644);
-        tar.append_data(&mut header, "a/layer.tar", &b"bytes"[..]).unwrap();
-        let mut link = tar::Header::new_gnu();
-        link.set_entry_type(tar::EntryType::Symlink);
-        link.set_size(0);
-        tar.append_link(&mut link, "b/layer.tar", "../a/layer.tar").unwrap();
-        tar.into_inner().unwrap();
-        let parts = parts(&path).unwrap();
-        assert_eq!(parts["a/layer.tar"], parts["b/layer.tar"]);
-        assert_eq!(parts["b/layer.tar"].read(100).unwrap(), b"bytes");
-        assert_eq!(parts["a/layer.tar"].digest().unwrap(), Digest::sha256(b"bytes"));
-        let error = Archive::open(&path).unwrap().into_image(&Platform::host()).unwrap_err();
-        assert!(error.to_string().contains("contains no image"), "{error}");
-    }
-
-    #[test]
-    fn a_saved_image_is_selected_from_all_its_platforms() {
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(dir.path().join("blobs/sha256")).unwrap();
-        let write =
-            |name: &str, bytes: &[u8]| std::fs::write(dir.path().join(name), bytes).unwrap();
-        let store = |media_type: &str, bytes: &[u8]| {
-            let descriptor = Descriptor::from_bytes(media_type, bytes);
-            write(&blob_name(&descriptor.digest), bytes);
-            descriptor
-        };
-        let platforms = ["arm64", "amd64"]
-            .map(|name| Platform { architecture: name.to_owned(), ..Platform::host() });
-        let [(arm_config, arm), (_, amd)] = platforms.clone().map(|platform| {
-            let config = store(OCI_CONFIG, &serde_json::to_vec(&platform).unwrap());
-            let manifest = serde_json::to_vec(&Manifest::new(config.clone(), vec![])).unwrap();
-            let stored = store(kit_oci::OCI_MANIFEST, &manifest);
-            (config, Descriptor { platform: Some(platform), ..stored })
-        });
-        let index = kit_oci::Index::new(vec![arm, amd.clone()]);
-        write(LAYOUT_INDEX, &serde_json::to_vec(&index).unwrap());
-        let saved = serde_json::json!([{"Config": blob_name(&arm_config.digest), "Layers": []}]);
-        write(SAVED_IMAGES, saved.to_string().as_bytes());
-        let open = |platform: &Platform| Archive::open(dir.path()).unwrap().into_image(platform);
-        for platform in &platforms {
-            assert_eq!(&open(platform).unwrap().config.platform, platform);
-        }
-
-        std::fs::remove_file(dir.path().join(blob_name(&amd.digest))).unwrap();
-        let error = open(&platforms[1]).unwrap_err().to_string();
-        assert!(error.contains("has no image for linux/amd64"), "{error}");
-        assert!(error.contains("docker pull --platform linux/amd64"), "{error}");
-    }
-
-    #[test]
-    fn invalid_archives_are_rejected() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("x");
-        std::fs::write(&path, vec![b'x'; 2000]).unwrap();
-        let error = Archive::open(&path).unwrap_err().to_string();
-        assert!(error.contains("is not a valid image archive"), "{error}");
-        assert!(Archive::open(&dir.path().join("none")).is_err());
-    }
 }

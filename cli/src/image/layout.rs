@@ -13,16 +13,16 @@ use serde_json::json;
 
 /// A layer on disk.
 #[derive(Clone, Debug)]
-pub(crate) struct LayerFile {
+pub struct LayerFile {
     pub(crate) file: PathBuf,
-    pub(crate) descriptor: Descriptor,
+    pub descriptor: Descriptor,
     /// The digest of its uncompressed tar.
-    pub(crate) diff_id: Digest,
+    pub diff_id: Digest,
 }
 
 impl LayerFile {
     /// Reads a tar that is compressed with gzip.
-    pub(crate) fn of_gzip(file: PathBuf) -> io::Result<Self> {
+    pub fn of_gzip(file: PathBuf) -> io::Result<Self> {
         let (digest, size) = hash(File::open(&file)?)?;
         let (diff_id, _) = hash(MultiGzDecoder::new(File::open(&file)?))?;
         Ok(Self { file, descriptor: Descriptor::new(OCI_LAYER_GZIP, digest, size), diff_id })
@@ -37,7 +37,7 @@ pub(super) fn hash(mut reader: impl io::Read) -> io::Result<(Digest, u64)> {
 }
 
 /// Writes the image under the name `NAME:latest`.
-pub(crate) fn write_archive(
+pub fn write_archive(
     output: &mut dyn Write,
     name: &str,
     config: &ImageConfig,
@@ -74,7 +74,7 @@ pub(crate) fn write_archive(
     tar.into_inner()?.flush()
 }
 
-pub(super) fn blob_name(digest: &Digest) -> String {
+pub fn blob_name(digest: &Digest) -> String {
     format!("blobs/{}/{}", digest.algorithm().as_str(), digest.hex())
 }
 
@@ -88,33 +88,4 @@ fn header(size: u64) -> tar::Header {
     header.set_mode(0o644);
     header.set_mtime(0);
     header
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::image::Archive;
-    use flate2::Compression as Level;
-    use flate2::write::GzEncoder;
-
-    #[test]
-    fn written_archive_round_trips() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("layer");
-        let mut packed = GzEncoder::new(File::create(&file).unwrap(), Level::fast());
-        packed.write_all(b"layer").unwrap();
-        packed.finish().unwrap();
-        let layer = LayerFile::of_gzip(file).unwrap();
-        assert_eq!(layer.diff_id, Digest::sha256(b"layer"));
-        let mut config =
-            ImageConfig { platform: kit_oci::Platform::host(), ..ImageConfig::default() };
-        config.config.cmd = vec!["/serve".to_owned()];
-        config.rootfs.diff_ids = vec![layer.diff_id.clone(); 2];
-        let path = dir.path().join("image.tar");
-        let layers = [layer.clone(), layer];
-        write_archive(&mut File::create(&path).unwrap(), "shop", &config, &layers).unwrap();
-        let image = Archive::open(&path).unwrap().into_image(&config.platform).unwrap();
-        assert_eq!(image.config, config);
-        assert_eq!(image.manifest.layers[0].digest, layers[0].descriptor.digest);
-    }
 }

@@ -1,7 +1,7 @@
 //! A registry client that pulls images, and pushes them to the cluster's registry. Loopback registries use HTTP, all
 //! others HTTPS.
 
-mod challenge;
+pub(crate) mod challenge;
 
 use std::io::Write as _;
 use std::net::IpAddr;

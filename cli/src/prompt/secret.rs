@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 /// The longest line that is read.
 const MAX_LINE: u64 = 4096;
 /// The exit status of a process that Ctrl-C interrupted.
-const INTERRUPTED: u8 = 130;
+pub const INTERRUPTED: u8 = 130;
 
 impl Context<'_> {
     /// Reads one line from stdin. `what` names it in errors.
@@ -77,7 +77,7 @@ impl Context<'_> {
 }
 
 /// Reads keys up to Enter, with the editing keys of a terminal's normal mode.
-fn read_keys(input: &mut dyn BufRead) -> Result<String> {
+pub fn read_keys(input: &mut dyn BufRead) -> Result<String> {
     let mut line = Vec::new();
     for key in input.take(MAX_LINE).bytes() {
         match key.map_err(Error::io("could not read from the terminal"))? {
@@ -90,17 +90,4 @@ fn read_keys(input: &mut dyn BufRead) -> Result<String> {
         }
     }
     String::from_utf8(line).map_err(|_| Error::msg("the input is not valid UTF-8"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn secrets_can_be_edited_and_interrupted() {
-        let read = |keys: &str| read_keys(&mut keys.as_bytes()).map_err(|error| error.status());
-        assert_eq!(read("a b\rnext").unwrap(), "a b");
-        assert_eq!(read("\x7fxx\x15aé\x7fü\r").unwrap(), "aü");
-        assert_eq!(read("abc\x03"), Err(INTERRUPTED));
-    }
 }

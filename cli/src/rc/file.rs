@@ -9,7 +9,7 @@ use super::{Cluster, Rc, RcError};
 
 impl Rc {
     /// The file's content; a missing file is an empty one.
-    pub(crate) fn load(path: &Path) -> Result<Self, RcError> {
+    pub fn load(path: &Path) -> Result<Self, RcError> {
         match std::fs::read_to_string(path) {
             Ok(text) => Self::parse(&text)
                 .map_err(|message| RcError::Syntax { path: path.to_owned(), message }),
@@ -18,14 +18,14 @@ impl Rc {
         }
     }
 
-    pub(crate) fn save(&self, path: &Path) -> Result<(), RcError> {
+    pub fn save(&self, path: &Path) -> Result<(), RcError> {
         // The file may be a symbolic link.
         let target = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
         replace(&target, self.to_text().as_bytes())
             .map_err(|source| RcError::Write { path: target, source })
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, String> {
         let table: toml::Table =
             text.parse().map_err(|error: toml::de::Error| error.message().to_owned())?;
         let blocks = match get(&table, "cluster") {
@@ -37,7 +37,7 @@ impl Rc {
         Ok(Self { default: get_string(&table, "default"), clusters })
     }
 
-    fn to_text(&self) -> String {
+    pub fn to_text(&self) -> String {
         let mut text = String::new();
         if self.clusters.is_empty() {
             return text;
@@ -117,59 +117,4 @@ pub(crate) fn replace(path: &Path, content: &[u8]) -> std::io::Result<()> {
         file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
         file.write_all(content)
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::PermissionsExt as _;
-
-    use super::*;
-
-    const WRITTEN: &str = r#"default = "foo"
-
-[[cluster]]
-  Name = "foo"
-  Key = "abc"
-  TLSPin = "base64="
-  ControllerURL = "https://controller.foo.example.com"
-  GitURL = ""
-  ImageURL = "https://images.foo.example.com"
-
-"#;
-
-    #[test]
-    fn the_file_reads_back_as_written() {
-        let rc = Rc::parse(WRITTEN).unwrap();
-        assert_eq!(rc.default, "foo");
-        assert_eq!(rc.clusters[0].tls_pin, "base64=");
-        assert_eq!(rc.to_text(), WRITTEN);
-    }
-
-    #[test]
-    fn keys_are_read_in_any_case() {
-        let rc =
-            Rc::parse("Default='x'\n[[Cluster]]\nname='x'\nCONTROLLERURL='http://h:1'\n").unwrap();
-        assert_eq!(rc.default, "x");
-        assert_eq!(rc.clusters[0].controller_url, "http://h:1");
-    }
-
-    #[test]
-    fn without_clusters_the_file_is_empty() {
-        assert_eq!(Rc { default: "gone".to_owned(), clusters: vec![] }.to_text(), "");
-        assert!(Rc::parse("default = ").is_err());
-    }
-
-    #[test]
-    fn save_sets_mode_0600_and_follows_symlinks() {
-        let dir = tempfile::tempdir().unwrap();
-        let (real, link) = (dir.path().join("real"), dir.path().join("link"));
-        std::fs::write(&real, "").unwrap();
-        std::os::unix::fs::symlink(&real, &link).unwrap();
-        let rc = Rc::parse(WRITTEN).unwrap();
-        rc.save(&link).unwrap();
-        assert_eq!(Rc::load(&real).unwrap(), rc);
-        assert!(link.is_symlink());
-        assert_eq!(std::fs::metadata(&real).unwrap().permissions().mode() & 0o777, 0o600);
-        assert_eq!(Rc::load(&dir.path().join("none")).unwrap(), Rc::default());
-    }
 }

@@ -1,7 +1,7 @@
 //! Describes exit statuses. As in a shell, 128 + N means that signal N killed the process.
 
 /// `exit status 3`, `killed by signal 9 (SIGKILL)`.
-pub(crate) fn describe_exit(status: i64) -> String {
+pub fn describe_exit(status: i64) -> String {
     match fatal_signal(status) {
         Some((number, name)) => format!("killed by signal {number} ({name})"),
         None => format!("exit status {status}"),
@@ -25,18 +25,4 @@ pub(crate) fn fatal_signal(status: i64) -> Option<(i64, &'static str)> {
         _ => return None,
     };
     Some((status - 128, name))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn signals_have_names() {
-        assert_eq!(describe_exit(0), "exit status 0");
-        assert_eq!(describe_exit(3), "exit status 3");
-        assert_eq!(describe_exit(137), "killed by signal 9 (SIGKILL)");
-        assert_eq!(describe_exit(139), "killed by signal 11 (SIGSEGV)");
-        assert_eq!(describe_exit(130), "exit status 130", "Ctrl-C is not a crash");
-    }
 }

@@ -49,6 +49,7 @@ mod scaling;
 mod shared_volumes;
 mod sso;
 mod templates;
+mod unit;
 mod variables;
 mod volume_moves;
 mod volumes;

@@ -14,15 +14,16 @@ const PATH: &str = "/invite";
 const CODE_PREFIX: &str = "invite_";
 const CODE_DIGITS: usize = 64;
 
-pub(in crate::commands) struct Link {
-    pub(in crate::commands) controller_url: String,
-    pub(in crate::commands) code: String,
-    pub(in crate::commands) pin: Option<String>,
+#[expect(missing_debug_implementations, reason = "the code is a secret")]
+pub struct Link {
+    pub controller_url: String,
+    pub code: String,
+    pub pin: Option<String>,
 }
 
 impl Link {
     /// `None` if the text is not meant as a link.
-    pub(in crate::commands) fn parse(text: &str) -> Result<Option<Self>> {
+    pub fn parse(text: &str) -> Result<Option<Self>> {
         // Mail and chat programs wrap links, and people copy them with the surrounding punctuation.
         let text: String = text.split_whitespace().collect();
         let text = text.trim_matches(|c| "\"'`<>.\u{2018}\u{2019}\u{201c}\u{201d}".contains(c));
@@ -59,7 +60,7 @@ fn controller_url(origin: &str) -> String {
 
 /// The link of a new invitation, which must also work with `flynn login`. If the issued one points to another controller
 /// URL than the inviter's, as it does behind a forwarded port, the inviter's is used.
-pub(in crate::commands) fn format(cluster: &Cluster, issued: &IssuedInvitation) -> String {
+pub fn format(cluster: &Cluster, issued: &IssuedInvitation) -> String {
     let is_usable = |url: &str| {
         let origin = url.rsplit_once(PATH).map_or(url, |(origin, _)| origin);
         controller_url(origin) == cluster.controller_url
@@ -73,46 +74,4 @@ pub(in crate::commands) fn format(cluster: &Cluster, issued: &IssuedInvitation) 
         return link;
     }
     format!("{link}&pin={}", encode_component(&cluster.tls_pin))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn links_are_parsed() {
-        let zeros = "A".repeat(39);
-        let link = Link::parse(&format!(
-            "https://controller.a.test:8443/invite#c-1&pin=a%2Bb%2F{zeros}%3D"
-        ));
-        let Link { controller_url, code, pin } = link.unwrap().unwrap();
-        assert_eq!(controller_url, "https://controller.a.test:8443");
-        assert_eq!((code.as_str(), pin), ("c-1", Some(format!("a+b/{zeros}="))));
-        for text in ["a.test", "https://controller.a.test", "https://invite.a.test", "a@b.test"] {
-            assert!(Link::parse(text).unwrap().is_none(), "{text}");
-        }
-        for text in ["https://controller.a.test/invite", "https://controller.a.test/invite#&pin=a"]
-        {
-            assert!(Link::parse(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn links_point_to_the_dashboard_if_its_url_implies_the_controller() {
-        let at = "2030-01-01T00:00:00Z";
-        let invitation = serde_json::json!({
-            "id": "i", "email": "a@b", "invited_by": "", "created_at": at, "expires_at": at,
-        });
-        let url = "https://dashboard.a.test:8443/invite#c";
-        let issued = serde_json::json!({"invitation": invitation, "code": "c", "url": url});
-        let issued = serde_json::from_value(issued).unwrap();
-        for (controller, want) in [
-            ("https://controller.a.test:8443", url),
-            ("https://controller.a.test", "https://controller.a.test/invite#c"),
-        ] {
-            let cluster = Cluster { controller_url: controller.to_owned(), ..Cluster::default() };
-            assert_eq!(format(&cluster, &issued), want);
-            assert_eq!(Link::parse(want).unwrap().unwrap().controller_url, controller);
-        }
-    }
 }

@@ -7,8 +7,9 @@ use serde_json::Value;
 
 /// Serializes as the JSON that it was read from, with the changes made to `value`.
 #[derive(Clone)]
-pub(in crate::commands) struct Lossless<T> {
-    pub(in crate::commands) value: T,
+#[expect(missing_debug_implementations, reason = "the JSON may contain secrets")]
+pub struct Lossless<T> {
+    pub value: T,
     original: Value,
 }
 
@@ -60,27 +61,5 @@ fn apply_changes(json: &mut Value, before: &Value, after: &Value) {
             }
         }
         (json, ..) => json.clone_from(after),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::Release;
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn changes_keep_unknown_members() {
-        let json = |env: Value, port: u16| {
-            let ports = [json!({ "port": port, "proto": "tcp", "future": 3 })];
-            json!({ "future": 1, "env": env, "processes": { "web": { "future": 2, "ports": ports } } })
-        };
-        let original = json(json!({ "OLD": "1" }), 80);
-        let mut release: Lossless<Release> = serde_json::from_value(original.clone()).unwrap();
-        assert_eq!(serde_json::to_value(&release).unwrap(), original);
-        release.value.env = [("NEW".to_owned(), "2".to_owned())].into();
-        release.value.processes.get_mut("web").unwrap().ports[0].port = 81;
-        assert_eq!(serde_json::to_value(&release).unwrap(), json(json!({ "NEW": "2" }), 81));
     }
 }

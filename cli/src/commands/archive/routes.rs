@@ -7,7 +7,7 @@ use crate::context::Context;
 use crate::error::Result;
 
 /// Removes the key of the cluster's wildcard certificate, which is valid for other apps too.
-pub(in crate::commands) fn remove_shared_keys(routes: &mut Value) {
+pub fn remove_shared_keys(routes: &mut Value) {
     for route in routes.as_array_mut().into_iter().flatten() {
         let leaf =
             kit_tls::Leaf::from_pem(route["certificate"]["cert"].as_str().unwrap_or_default());
@@ -70,29 +70,4 @@ pub(in crate::commands) fn warn_of_skipped(
     context: &mut Context<'_>,
 ) -> Result<()> {
     context.stderr(format!("warning: route {} was not added: {reason}", RouteSummary::from(route)))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn an_export_lacks_the_key_of_an_automatic_wildcard() {
-        let start = kit_clock::Wall::from_epoch(Duration::from_secs(86_400));
-        let validity = kit_tls::Validity::starting(start, Duration::from_secs(60));
-        let authority = kit_tls::Authority::generate("test", validity).unwrap();
-        for (name, issued, key) in
-            [("*.a.io", true, ""), ("*.a.io", false, "K"), ("a.io", true, "K")]
-        {
-            let identity = authority.issue(&[name], validity).unwrap();
-            let certificate = json!({ "cert": identity.chain_pem(), "key": "K" });
-            let mut routes = json!([{ "certificate": certificate, "managed_certificate": { "issued": issued } }]);
-            remove_shared_keys(&mut routes);
-            assert_eq!(routes[0]["certificate"]["key"], key, "{name}");
-        }
-    }
 }

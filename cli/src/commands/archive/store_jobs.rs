@@ -83,7 +83,7 @@ impl<'a> StoreJobs<'a> {
 }
 
 /// The name of one of an artifact's layers in the blob store.
-pub(super) fn layer_name(artifact: &Artifact, id: &LayerId) -> Result<String> {
+pub fn layer_name(artifact: &Artifact, id: &LayerId) -> Result<String> {
     Ok(format!("{}/layers/{id}.squashfs", directory(artifact)?))
 }
 
@@ -95,22 +95,4 @@ fn directory(artifact: &Artifact) -> Result<&'static str> {
     ["/slugs", "/tarreceive"].into_iter().find(is_used).ok_or_else(|| {
         Error::msg(format!("unsupported layer URL {template:?} in artifact {}", artifact.uri))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn layer_names_follow_the_url_template() {
-        let id: LayerId = "ab".repeat(32).parse().unwrap();
-        let name = |directory: &str| {
-            let layer_url_template =
-                format!("http://blobstore.discoverd{directory}/layers/{{id}}.squashfs");
-            layer_name(&Artifact { layer_url_template, ..Artifact::default() }, &id).ok()
-        };
-        assert_eq!(name("/slugs"), Some(format!("/slugs/layers/{id}.squashfs")));
-        assert_eq!(name("/tarreceive"), Some(format!("/tarreceive/layers/{id}.squashfs")));
-        assert_eq!(name("/repos"), None);
-    }
 }

@@ -12,7 +12,7 @@ use crate::rc::{Cluster, replace_file};
 
 /// Arguments of `cluster add`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub struct Args {
     /// Replace an existing cluster with the same name or URLs
     #[arg(short, long)]
     force: bool,
@@ -63,7 +63,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 impl Args {
-    fn into_cluster(self) -> Cluster {
+    pub fn into_cluster(self) -> Cluster {
         let derived = Cluster::at(&self.domain);
         let git_url =
             if self.no_git { String::new() } else { self.git_url.unwrap_or(derived.git_url) };
@@ -143,45 +143,11 @@ fn explain(error: ClientError, cluster: &Cluster) -> Error {
 
 /// git runs the helper through a shell, so special characters must be quoted. A quoted path needs `!`, or git
 /// takes it for the name of one of its own helpers.
-fn quoted(program: &std::ffi::OsStr) -> OsString {
+pub fn quoted(program: &std::ffi::OsStr) -> OsString {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+".contains(byte);
     if program.as_encoded_bytes().iter().all(plain) {
         return program.to_owned();
     }
     let path = program.to_string_lossy().replace(MAIN_SEPARATOR, "/");
     OsString::from(format!("!'{}'", path.replace('\'', "'\\''")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn urls_follow_from_the_domain_or_the_controllers_url() {
-        let args = |domain: &str| Args {
-            force: false,
-            default: false,
-            git_url: None,
-            no_git: false,
-            image_url: None,
-            docker_push_url: None,
-            tls_pin: None,
-            name: "x".into(),
-            domain: domain.into(),
-            key: "k".into(),
-        };
-        for domain in ["foo.test:8443", "https://controller.foo.test:8443"] {
-            let cluster = args(domain).into_cluster();
-            assert_eq!(cluster.controller_url, "https://controller.foo.test:8443");
-            assert_eq!(cluster.git_url, "https://git.foo.test:8443");
-            assert_eq!(cluster.image_url, "https://images.foo.test:8443");
-        }
-        assert_eq!(Args { no_git: true, ..args("foo.test") }.into_cluster().git_url, "");
-    }
-
-    #[test]
-    fn helper_path_is_shell_quoted() {
-        assert_eq!(quoted("/usr/bin/flynn".as_ref()), "/usr/bin/flynn");
-        assert_eq!(quoted("/home/a b/it's".as_ref()), "!'/home/a b/it'\\''s'");
-    }
 }

@@ -1,8 +1,8 @@
 //! `flynn cluster backup`: downloads the archive from which a new cluster can be restored.
 
-mod encryption;
+pub(crate) mod encryption;
 pub(crate) mod job;
-mod place;
+pub(crate) mod place;
 mod reserve;
 mod schedule;
 
@@ -33,7 +33,7 @@ use crate::progress::Progress;
 
 #[derive(Clone, Debug, Default, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
+pub struct Args {
     /// Output file (default: standard output)
     #[arg(short, long)]
     file: Option<PathBuf>,
@@ -95,7 +95,7 @@ pub(super) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()>
 }
 
 /// Creates a backup, and reports its outcome to the controller. Paths are relative to `directory`.
-async fn create(
+pub async fn create(
     controller: &Controller,
     args: &Args,
     directory: &Path,
@@ -185,7 +185,7 @@ async fn store_or_report(
 }
 
 /// Stores a new backup in a directory or bucket. Returns its name and its record.
-async fn store(
+pub async fn store(
     controller: &Controller,
     Place(storage): &Place,
     args: &Args,
@@ -361,81 +361,4 @@ fn is_persistent(volume: &Volume) -> bool {
         && !volume.app_deleted
         && volume.decommissioned_at.is_none()
         && volume.state != Some(VolumeState::Destroyed)
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    use axum::extract::RawQuery;
-    use axum::routing::get;
-
-    use super::*;
-
-    const ID: &str = "0a000000-0000-4000-8000-000000000001";
-    const DATABASES: &str = "databases only";
-
-    /// A backup with volumes fills the disk. The space is free again when the fallback lists the volumes.
-    fn controller(is_full: &'static AtomicBool) -> axum::Router {
-        let backup = move |RawQuery(query): RawQuery| async move {
-            if query.as_deref() != Some("volumes=false") {
-                is_full.store(true, Ordering::SeqCst);
-                std::future::pending::<()>().await;
-            }
-            DATABASES
-        };
-        let volumes = move || async move {
-            is_full.store(false, Ordering::SeqCst);
-            format!(r#"[{{"app":"{ID}","type":"data","job_type":"web","path":"/data"}}]"#)
-        };
-        let sum = hex::encode(Sha512::digest(DATABASES));
-        let data =
-            serde_json::json!({"status": "complete", "sha512": sum, "warnings": ["a\u{1b}[2J"]});
-        axum::Router::new()
-            .route("/backup", get(backup))
-            .route("/volumes", get(volumes))
-            .route("/apps", get(format!(r#"[{{"id":"{ID}","name":"shop"}}]"#)))
-            .route("/apps/controller", get(format!(r#"{{"id":"{ID}"}}"#)))
-            .route("/events", get(format!(r#"[{{"data":{data}}}]"#)))
-    }
-
-    async fn listen() -> (tokio::net::TcpListener, Controller) {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let controller_url = format!("http://{}", listener.local_addr().unwrap());
-        let cluster = crate::rc::Cluster { controller_url, ..Default::default() };
-        (listener, crate::connection::connect(&cluster).unwrap())
-    }
-
-    #[tokio::test]
-    async fn warnings_are_filtered() {
-        static IS_FULL: AtomicBool = AtomicBool::new(false);
-        let ((listener, client), directory) = (listen().await, tempfile::tempdir().unwrap());
-        let args = Args { quiet: true, no_volumes: true, ..Args::default() };
-        let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-        tokio::select! {
-            created = create(&client, &args, directory.path(), &mut stdout, &mut stderr) => created.unwrap(),
-            served = axum::serve(listener, controller(&IS_FULL)) => panic!("{served:?}"),
-        }
-        assert_eq!(String::from_utf8(stderr).unwrap(), "warning: a\\u001b[2J\n");
-    }
-
-    #[tokio::test]
-    async fn a_full_disk_falls_back_to_an_incomplete_backup_without_volumes() {
-        static IS_FULL: AtomicBool = AtomicBool::new(false);
-        let (listener, client) = listen().await;
-        let directory = tempfile::tempdir().unwrap();
-        let place = Place::new(".", directory.path()).unwrap();
-        let args = Args { quiet: true, ..Args::default() };
-        let is_full = |_: &Path| IS_FULL.load(Ordering::SeqCst);
-        let (name, ClusterBackup { failed_databases: missing, .. }) = tokio::select! {
-            stored = store(&client, &place, &args, &is_full) => stored.unwrap(),
-            served = axum::serve(listener, controller(&IS_FULL)) => panic!("{served:?}"),
-        };
-        assert!(name.file_name().ends_with("-incomplete.tar"), "{name:?}");
-        assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 1, "a partial file is left");
-        let content = std::fs::read_to_string(directory.path().join(name.file_name())).unwrap();
-        assert_eq!(content, DATABASES);
-        let warning = "the files in shop web:/data are not in the backup: the disk of";
-        assert!(matches!(&missing[..], [only] if only.starts_with(warning)), "{missing:?}");
-    }
 }

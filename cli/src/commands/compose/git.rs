@@ -112,22 +112,8 @@ fn given_or<T: Default + PartialEq>(given: T, stored: T) -> T {
 }
 
 /// The last part of the URL's path, or nothing if it has no path.
-fn repository_name(url: &str) -> &str {
+pub fn repository_name(url: &str) -> &str {
     let url = url.trim().split(['#', '?']).next().unwrap_or_default().trim_end_matches('/');
     let last = url.rsplit(['/', ':']).next().filter(|last| !last.contains('@'));
     last.unwrap_or_default().trim_end_matches(".git")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn project_is_named_after_the_repository() {
-        for url in ["https://a.test/me/shop.git#fix/1", "git@a.test:shop", "https://a.test/shop/\n"]
-        {
-            assert_eq!(repository_name(url), "shop", "{url}");
-        }
-        assert_eq!(repository_name("https://me:secret@a.test"), "");
-    }
 }

@@ -70,7 +70,7 @@ pub(super) async fn export(
 }
 
 /// The requested process type, or else the web process, or else the only one.
-fn select_process<'a>(
+pub fn select_process<'a>(
     release: &'a Release,
     wanted: Option<&'a str>,
 ) -> Result<(&'a str, &'a ProcessType)> {
@@ -117,7 +117,7 @@ async fn pack(
     LayerFile::of_gzip(file).map_err(Error::io("cannot read the packed file system"))
 }
 
-fn pack_job(release: &Release) -> NewJob {
+pub fn pack_job(release: &Release) -> NewJob {
     let has_mounts = controller_api::files::paths(release).next().is_some()
         || release.shared_volumes().next().is_some();
     NewJob {
@@ -133,7 +133,7 @@ fn pack_job(release: &Release) -> NewJob {
 }
 
 /// The image configuration for the process type's entrypoint.
-fn slug_config(manifests: &[ImageManifest], process_type: &str) -> ImageConfig {
+pub fn slug_config(manifests: &[ImageManifest], process_type: &str) -> ImageConfig {
     let start = entrypoint_for(manifests.iter(), process_type).cloned().unwrap_or_default();
     let user = match (start.uid, start.gid) {
         (Some(uid), Some(gid)) => format!("{uid}:{gid}"),
@@ -154,7 +154,7 @@ fn slug_config(manifests: &[ImageManifest], process_type: &str) -> ImageConfig {
 }
 
 /// Adds the release's variables, command and port.
-fn configure(config: &mut RunConfig, release: &Release, process: &ProcessType) {
+pub fn configure(config: &mut RunConfig, release: &Release, process: &ProcessType) {
     let mut env: BTreeMap<String, String> =
         BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
     env.extend(config.env.iter().filter_map(|pair| crate::commands::key_value(pair)));
@@ -169,51 +169,5 @@ fn configure(config: &mut RunConfig, release: &Release, process: &ProcessType) {
     if !process.args.is_empty() {
         config.entrypoint.clear();
         config.cmd.clone_from(&process.args);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn release() -> Release {
-        let json = r#"{"env":{"A":"release"},"processes":{"worker":{"args":["work"]},
-            "web":{"args":["/runner/init","start","web"],"env":{"B":"1"},"ports":[{"port":8080,"proto":"tcp"}]}}}"#;
-        serde_json::from_str(json).unwrap()
-    }
-
-    #[test]
-    fn the_build_is_packed_without_shared_volumes() {
-        let mut release = Release { artifacts: vec![kit_ids::ArtifactId::random()], ..release() };
-        assert_eq!(pack_job(&release).artifacts, []);
-        let volumes = serde_json::from_str(r#"[{"path": "/app/public", "name": "public"}]"#);
-        release.processes.get_mut("web").unwrap().volumes = volumes.unwrap();
-        assert_eq!(pack_job(&release).artifacts, release.artifacts);
-    }
-
-    #[test]
-    fn image_config_matches_the_release() {
-        let manifest = r#"{"_type":"application/vnd.flynn.image.manifest.v1+json","entrypoints":{"_default":
-            {"env":{"HOME":"/app","A":"image"},"cwd":"/app","args":["/runner/init","bash"],"uid":5000,"gid":5000}}}"#;
-        let manifests = [serde_json::from_str(manifest).unwrap()];
-        let release = release();
-        let (name, process) = select_process(&release, None).unwrap();
-        let mut config = slug_config(&manifests, name).config;
-        configure(&mut config, &release, process);
-        assert_eq!((config.user.as_str(), config.working_dir.as_str()), ("5000:5000", "/app"));
-        assert_eq!(config.cmd, ["/runner/init", "start", "web"]);
-        let path = format!("PATH={DEFAULT_PATH}");
-        assert_eq!(config.env, ["A=release", "B=1", "HOME=/app", &path, "PORT=8080"]);
-        assert!(config.exposed_ports.contains_key("8080/tcp"));
-    }
-
-    #[test]
-    fn process_type_is_selected() {
-        let mut release = release();
-        assert_eq!(select_process(&release, Some("worker")).unwrap().0, "worker");
-        let error = select_process(&release, Some("x")).unwrap_err().to_string();
-        assert_eq!(error, r#"unknown process type "x" (available: web, worker)"#);
-        release.processes.remove("web");
-        assert_eq!(select_process(&release, None).unwrap().0, "worker");
     }
 }

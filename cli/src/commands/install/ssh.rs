@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 
 const SCRIPT: &str =
     concat!(include_str!("../../../../script/preflight.sh"), include_str!("host.sh"));
-const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || exec sudo -n -- "$@"; exec "$@""#;
+pub const AS_ROOT: &str = r#"[ "$(id -u)" = 0 ] || exec sudo -n -- "$@"; exec "$@""#;
 const OPTIONS: [&str; 5] = [
     // A terminal would corrupt the upload.
     "-T",
@@ -197,7 +197,7 @@ impl Ssh {
 }
 
 /// `ssh` hands one string to the login shell. This is the only place where it is built.
-pub(super) fn shell_command(words: &[&str]) -> String {
+pub fn shell_command(words: &[&str]) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-,:".contains(&byte);
     let quote = |word: &&str| {
         if !word.is_empty() && word.bytes().all(is_plain) {
@@ -208,39 +208,4 @@ pub(super) fn shell_command(words: &[&str]) -> String {
         format!("'{}'", word.chars().map(escape).collect::<String>())
     };
     words.iter().map(quote).collect::<Vec<_>>().join(" ")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn login_shells_receive_the_words_unchanged() {
-        let words = [
-            "",
-            "a b",
-            "it's",
-            "$(echo x)",
-            "`echo x`",
-            "a;b|c&",
-            "*",
-            "~",
-            "=ls",
-            "a\\",
-            "\\'",
-            "a\nb",
-            "\"é\"",
-            "{a,b}",
-            "#",
-            AS_ROOT,
-        ];
-        let command = shell_command(&[&["printf", "[%s]"], &words[..]].concat());
-        let expected: String = words.iter().map(|word| format!("[{word}]")).collect();
-        let home = tempfile::tempdir().unwrap();
-        for shell in ["sh", "bash", "zsh", "fish"] {
-            let mut login = std::process::Command::new(shell);
-            let output = login.args(["-c", &command]).env("HOME", home.path()).output().unwrap();
-            assert_eq!(String::from_utf8_lossy(&output.stdout), expected, "{shell}: {output:?}");
-        }
-    }
 }

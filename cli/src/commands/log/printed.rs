@@ -7,15 +7,15 @@ use chrono::{DateTime, FixedOffset};
 
 /// Maximum number of tracked streams. The one idle longest is evicted, and lines older than its
 /// last one are not printed again.
-const MAX_STREAMS: usize = 1024;
+pub const MAX_STREAMS: usize = 1024;
 
-type Time = DateTime<FixedOffset>;
+pub type Time = DateTime<FixedOffset>;
 /// A job ID and a stream name.
 type Source = (String, String);
 
 /// The last printed line of a source.
 #[derive(Clone, Copy, Debug)]
-struct LastLine {
+pub struct LastLine {
     at: Time,
     /// Printed lines with exactly this timestamp.
     lines: u32,
@@ -23,8 +23,8 @@ struct LastLine {
 
 /// The last printed line of each job and stream.
 #[derive(Debug, Default)]
-pub(super) struct PrintedLines {
-    last: BTreeMap<Source, LastLine>,
+pub struct PrintedLines {
+    pub last: BTreeMap<Source, LastLine>,
     /// Lines that the log repeats after a reconnect.
     repeated: BTreeMap<Source, LastLine>,
     /// Lines before it are not printed.
@@ -38,13 +38,13 @@ impl PrintedLines {
     }
 
     /// Prepares for a replay of the log. Lines before `first`, the first printed one, are skipped.
-    pub(super) fn restart(&mut self, first: Option<Time>) {
+    pub fn restart(&mut self, first: Option<Time>) {
         self.repeated = self.last.clone();
         self.since = self.since.max(first);
     }
 
     /// Whether a line was not printed yet; it then counts as printed.
-    pub(super) fn is_new(&mut self, job: &str, stream: &str, at: Option<Time>) -> bool {
+    pub fn is_new(&mut self, job: &str, stream: &str, at: Option<Time>) -> bool {
         // A line without a time cannot be compared with others.
         let Some(at) = at else { return true };
         let source = (job.to_owned(), stream.to_owned());
@@ -77,51 +77,5 @@ impl PrintedLines {
                 self.since = self.since.max(Some(at));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(second: i64) -> Option<Time> {
-        DateTime::from_timestamp(second, 0).map(|time| time.fixed_offset())
-    }
-
-    /// Which of the lines, each of a job and a second, are new.
-    fn new(printed: &mut PrintedLines, lines: &[(&str, i64)]) -> Vec<bool> {
-        lines.iter().map(|(job, second)| printed.is_new(job, "stdout", at(*second))).collect()
-    }
-
-    #[test]
-    fn replay_resumes_after_the_last_printed_line() {
-        let mut printed = PrintedLines::default();
-        assert_eq!(new(&mut printed, &[("a", 1), ("b", 2), ("a", 2), ("a", 2)]), [true; 4]);
-        printed.restart(None);
-        // The same again, then a third line of the same time, and a job without earlier lines.
-        let lines = [("a", 1), ("b", 2), ("a", 2), ("a", 2), ("a", 2), ("c", 1), ("b", 3)];
-        assert_eq!(new(&mut printed, &lines), [false, false, false, false, true, true, true]);
-        printed.restart(None);
-        assert_eq!(new(&mut printed, &lines), [false; 7]);
-        assert!(printed.is_new("a", "stderr", at(1)));
-    }
-
-    #[test]
-    fn replay_skips_lines_before_the_first_printed_one() {
-        let mut printed = PrintedLines::default();
-        assert_eq!(new(&mut printed, &[("a", 5)]), [true]);
-        printed.restart(at(5));
-        assert_eq!(new(&mut printed, &[("a", 4), ("b", 4), ("b", 5)]), [false, false, true]);
-    }
-
-    #[test]
-    fn tracked_streams_are_bounded() {
-        let mut printed = PrintedLines::default();
-        for second in 0..=1024_i64 {
-            assert!(printed.is_new(&format!("job-{second}"), "stdout", at(second)));
-        }
-        assert_eq!(printed.last.len(), MAX_STREAMS);
-        printed.restart(None);
-        assert!(!printed.is_new("job-1", "stdout", at(1)));
     }
 }

@@ -4,7 +4,7 @@ use super::{DATABASE_APP, Vars};
 use crate::commands::resource::variables::url_variable;
 
 /// The provider's variables for the database with this name, or for the default one.
-pub(super) fn variables(env: &Vars, name: Option<&str>) -> Option<Vars> {
+pub fn variables(env: &Vars, name: Option<&str>) -> Option<Vars> {
     match name {
         None => env.contains_key(DATABASE_APP).then(|| env.clone()),
         Some(name) => from_url(env.get(&url_variable(name))?),
@@ -12,7 +12,7 @@ pub(super) fn variables(env: &Vars, name: Option<&str>) -> Option<Vars> {
 }
 
 /// The names of the app's databases other than the default one.
-pub(super) fn additional(env: &Vars) -> Vec<&str> {
+pub fn additional(env: &Vars) -> Vec<&str> {
     let default = variables(env, None).and_then(|mut vars| vars.remove("PGDATABASE"));
     let names = env.iter().filter_map(|(key, url)| {
         let name = key.strip_suffix("_URL")?;
@@ -22,7 +22,7 @@ pub(super) fn additional(env: &Vars) -> Vec<&str> {
 }
 
 /// Parses a URL as the provider writes it: `postgres://USER:PASSWORD@leader.APP.discoverd:PORT/DATABASE`.
-fn from_url(url: &str) -> Option<Vars> {
+pub fn from_url(url: &str) -> Option<Vars> {
     let rest = url.strip_prefix("postgres://").or_else(|| url.strip_prefix("postgresql://"))?;
     let (credentials, rest) = rest.split_once('@')?;
     let (user, password) = credentials.split_once(':')?;
@@ -37,34 +37,4 @@ fn from_url(url: &str) -> Option<Vars> {
         ("PGDATABASE", path.split('?').next()?),
     ];
     Some(vars.map(|(key, value)| (key.to_owned(), value.to_owned())).into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn url(id: char) -> String {
-        let long = |kind: char| format!("{kind}{}", id.to_string().repeat(31));
-        format!(
-            "postgres://{}:{}@leader.postgres.discoverd:5432/{}",
-            long('u'),
-            long('p'),
-            long('d')
-        )
-    }
-
-    #[test]
-    fn additional_databases_are_found_by_their_url() {
-        let mut env = from_url(&url('a')).unwrap();
-        env.insert("DATABASE_URL".to_owned(), url('a'));
-        env.insert("POOLED_URL".to_owned(), url('a') + "?pool=5");
-        env.insert("SHADOW_URL".to_owned(), url('b'));
-        env.insert("EXTERNAL_URL".to_owned(), "postgres://u:p@db.example.com/x".to_owned());
-        assert_eq!(additional(&env), ["SHADOW"]);
-        let shadow = variables(&env, Some("SHADOW")).unwrap();
-        assert_eq!(shadow[DATABASE_APP], "postgres");
-        assert_eq!(shadow["PGHOST"], "leader.postgres.discoverd");
-        assert_eq!(shadow["PGDATABASE"], format!("d{}", "b".repeat(31)));
-        assert_eq!(variables(&env, Some("EXTERNAL")), None);
-    }
 }

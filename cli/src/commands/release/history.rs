@@ -38,15 +38,16 @@ pub(super) async fn list(quiet: bool, context: &mut Context<'_>) -> Result<()> {
     context.print(&history.table().render())
 }
 
-struct History {
-    releases: Vec<Release>,
-    current: Option<ReleaseId>,
-    deployments: Vec<Deployment>,
+#[derive(Debug)]
+pub struct History {
+    pub releases: Vec<Release>,
+    pub current: Option<ReleaseId>,
+    pub deployments: Vec<Deployment>,
 }
 
 impl History {
     /// Scripts count columns, so the optional ones appear only if they are informative.
-    fn table(&self) -> Table {
+    pub fn table(&self) -> Table {
         let has = |key: &str| self.releases.iter().any(|release| release.meta.contains_key(key));
         let has_commits = has("git.commit");
         let has_authors = self.releases.iter().any(|release| !author(release).is_empty());
@@ -99,46 +100,5 @@ fn author(release: &Release) -> String {
     match release.number {
         0 => release.meta.get("git.author").cloned().unwrap_or_default(),
         _ => release.author.clone(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const IDS: [&str; 3] = [
-        "0b000000-0000-4000-8000-000000000001",
-        "0b000000-0000-4000-8000-000000000002",
-        "0b000000-0000-4000-8000-000000000003",
-    ];
-
-    fn release(id: &str, meta: &str) -> Release {
-        serde_json::from_str(&format!(r#"{{"id":"{id}","meta":{{{meta}}}}}"#)).unwrap()
-    }
-
-    #[test]
-    fn table_shows_status_commit_and_author() {
-        let ended = |id: &str, status: &str| -> Deployment {
-            serde_json::from_str(&format!(r#"{{"new_release":"{id}","status":"{status}"}}"#))
-                .unwrap()
-        };
-        let git = r#""git.commit":"0123456789abcdef","git.author":"Ada""#;
-        let history = History {
-            releases: vec![release(IDS[2], git), release(IDS[1], git), release(IDS[0], "")],
-            current: release(IDS[1], "").id,
-            deployments: vec![
-                ended(IDS[2], "failed"),
-                ended(IDS[1], "complete"),
-                ended(IDS[1], "failed"),
-            ],
-        };
-        let blank = " ".repeat(34);
-        let want = format!(
-            "ID{blank}  Created  Status   Commit      Author\n\
-             {}           failed   0123456789  Ada\n{}           current  0123456789  Ada\n\
-             {}                                \n",
-            IDS[2], IDS[1], IDS[0]
-        );
-        assert_eq!(history.table().render(), want);
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::commands::archive::Lossless;
 
-pub(super) fn merged(
+pub fn merged(
     base: &Lossless<Release>,
     changes: &Lossless<Release>,
 ) -> serde_json::Result<Lossless<Release>> {
@@ -62,29 +62,5 @@ fn is_blank(json: &Value) -> bool {
         Value::String(text) => text.is_empty(),
         Value::Array(items) => items.is_empty(),
         Value::Object(members) => members.is_empty(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn release(json: &str) -> Lossless<Release> {
-        serde_json::from_str(json).unwrap()
-    }
-
-    #[test]
-    fn omitted_fields_are_kept() {
-        let old = release(
-            r#"{"env":{"A":"1","B":"2"},"processes":{"echoer":{"args":["/bin/echoer"],"env":{"X":"1","Y":"2"},"omni":true}}}"#,
-        );
-        let change = release(
-            r#"{"env":{"B":""},"processes":{"echoer":{"env":{"Y":"9","Z":"0"},"omni":false},"new":{}}}"#,
-        );
-        let want = release(
-            r#"{"env":{"A":"1","B":""},"processes":{
-                "echoer":{"args":["/bin/echoer"],"env":{"X":"1","Y":"9","Z":"0"},"omni":true},"new":{}}}"#,
-        );
-        assert_eq!(merged(&old, &change).unwrap().value, want.value);
     }
 }

@@ -4,7 +4,7 @@
 use crate::error::{Error, Result};
 
 /// Splits `DOMAIN[/PATH]`.
-pub(super) fn parse(text: &str) -> Result<(&str, String)> {
+pub fn parse(text: &str) -> Result<(&str, String)> {
     let invalid = |reason: &str, corrected: &str| {
         Err(Error::msg(format!("invalid route {text:?}: {reason}"))
             .hint(format!("flynn route add {corrected}")))
@@ -53,38 +53,4 @@ pub(super) fn refuse_type(text: &str) -> Result<()> {
     Err(Error::msg(format!("invalid domain {text:?}: expected a name such as shop.example")).hint(
         "a route type comes before all options: flynn route add tcp, or flynn route add http NAME",
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn domain_and_path_are_split() {
-        for (text, domain, path) in [
-            ("shop.test", "shop.test", ""),
-            ("shop.test/blog", "shop.test", "/blog"),
-            ("*.shop.test", "*.shop.test", ""),
-            ("*", "*", ""),
-            ("bücher.test", "bücher.test", ""),
-        ] {
-            assert_eq!(parse(text).unwrap(), (domain, path.to_owned()), "{text}");
-        }
-    }
-
-    #[test]
-    fn invalid_domains_get_a_corrected_command() {
-        for (text, right) in [
-            ("https://shop.test/", "shop.test"),
-            ("http://shop.test/blog", "shop.test/blog"),
-            ("shop.test:8080", "shop.test"),
-            ("shop 2.test", "shop2.test"),
-            ("a.*.test", "'*.test'"),
-            ("shop*.test", "'*.test'"),
-            ("/blog", "shop.example.com"),
-        ] {
-            let error = parse(text).unwrap_err().to_string();
-            assert!(error.ends_with(&format!("flynn route add {right}")), "{error}");
-        }
-    }
 }

@@ -41,7 +41,7 @@ impl Files {
 }
 
 /// The PEM sections whose label ends with `label`.
-fn sections(text: &str, label: &str) -> String {
+pub fn sections(text: &str, label: &str) -> String {
     let (mut found, mut inside) = (String::new(), false);
     for line in text.lines() {
         inside |= line.starts_with("-----BEGIN ") && line.ends_with(&format!("{label}-----"));
@@ -52,23 +52,4 @@ fn sections(text: &str, label: &str) -> String {
         inside &= !line.starts_with("-----END ");
     }
     found
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stdin_may_hold_both_in_any_order() {
-        let text = "-----BEGIN RSA PRIVATE KEY-----\nk\n-----END RSA PRIVATE KEY-----\n\
-                    -----BEGIN CERTIFICATE-----\na\n-----END CERTIFICATE-----\nnoise\n\
-                    -----BEGIN CERTIFICATE-----\nb\n-----END CERTIFICATE-----\n";
-        let certificates = sections(text, "CERTIFICATE");
-        assert!(
-            certificates.contains("\na\n")
-                && certificates.contains("\nb\n")
-                && !certificates.contains("noise")
-        );
-        assert_eq!(sections(text, "PRIVATE KEY").lines().count(), 3);
-    }
 }

@@ -39,7 +39,7 @@ pub(super) async fn wait(
 }
 
 /// The result of the last attempt; `None` while the first one is in progress.
-fn result(route: &Route) -> Option<String> {
+pub fn result(route: &Route) -> Option<String> {
     let Some(managed) = &route.managed_certificate else {
         return Some(format!("No certificate is being requested for {}", route.domain));
     };
@@ -51,7 +51,7 @@ fn result(route: &Route) -> Option<String> {
 }
 
 /// Why issuance or renewal failed.
-pub(super) fn problem(route: &Route) -> Option<String> {
+pub fn problem(route: &Route) -> Option<String> {
     let managed = route.managed_certificate.as_ref()?;
     let problem = managed.problem.as_ref()?;
     let what =
@@ -61,52 +61,10 @@ pub(super) fn problem(route: &Route) -> Option<String> {
 }
 
 /// The value of the CERTIFICATE column.
-pub(super) fn shown(route: &Route, now: DateTime<Utc>) -> String {
+pub fn shown(route: &Route, now: DateTime<Utc>) -> String {
     match &route.managed_certificate {
         Some(managed) if !managed.issued && managed.problem.is_some() => "not issued".to_owned(),
         Some(managed) if !managed.issued => "ordered".to_owned(),
         Some(_) | None => validity::shown(route.certificate.as_ref(), now),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::ManagedCertificate;
-
-    use super::*;
-
-    fn route(issued: bool, problem: Option<&str>) -> Route {
-        let next_order = "2026-12-21T09:15:30Z".parse().unwrap();
-        let problem = problem.map(str::to_owned);
-        let managed = ManagedCertificate { issued, problem, next_order, challenge: None };
-        Route { managed_certificate: Some(managed), ..Route::http("shop.flynn.io", "web") }
-    }
-
-    #[test]
-    fn failed_issuance_shows_reason_and_next_attempt() {
-        let now = Utc::now();
-        for (issued, given, cell, line) in [
-            (false, None, "ordered", None),
-            (
-                false,
-                Some("DNS has no address"),
-                "not issued",
-                Some(
-                    "shop.flynn.io has no certificate: DNS has no address. Next attempt: 2026-12-21 09:15 UTC",
-                ),
-            ),
-            (
-                true,
-                Some("too many orders"),
-                "",
-                Some(
-                    "shop.flynn.io could not renew its certificate: too many orders. Next attempt: 2026-12-21 09:15 UTC",
-                ),
-            ),
-        ] {
-            let route = route(issued, given);
-            assert_eq!((shown(&route, now).as_str(), problem(&route).as_deref()), (cell, line));
-        }
-        assert_eq!(result(&route(false, None)), None, "issuance is in progress");
     }
 }

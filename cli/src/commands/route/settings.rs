@@ -83,14 +83,14 @@ impl Flags {
     }
 }
 
-fn size(text: &str) -> Result<Option<u64>, Error> {
+pub fn size(text: &str) -> Result<Option<u64>, Error> {
     let size = parse_binary_size(text).and_then(|size| u64::try_from(size).ok());
     let invalid =
         || Error::msg(format!("invalid size {text:?}")).hint("for example --max-body 10MB");
     size.map(|size| Some(size).filter(|size| *size > 0)).ok_or_else(invalid)
 }
 
-fn networks(text: &str) -> Result<Vec<Network>, Error> {
+pub fn networks(text: &str) -> Result<Vec<Network>, Error> {
     if text == "all" {
         return Ok(Vec::new());
     }
@@ -117,19 +117,4 @@ fn remove_user(settings: &mut HttpSettings, name: &str) -> Result<(), Error> {
         return Err(Error::msg(format!("the route has no user {name}")));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sizes_and_networks_are_parsed() {
-        assert_eq!(size("10MB").ok(), Some(Some(10 << 20)));
-        assert_eq!(size("0").ok(), Some(None));
-        assert!(size("many").is_err());
-        assert_eq!(networks("10.0.0.0/8, ::1").ok().map(|all| all.len()), Some(2));
-        assert_eq!(networks("all").ok(), Some(Vec::new()));
-        assert!(networks("").is_err() && networks("office").is_err());
-    }
 }

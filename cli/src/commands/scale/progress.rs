@@ -13,7 +13,7 @@ const CRASH_LOOP: i32 = 2;
 
 /// The jobs of the requested process types.
 #[derive(Debug)]
-pub(super) struct Progress {
+pub struct Progress {
     release: Option<ReleaseId>,
     wanted: ProcessCounts,
     /// Whether the total is known. It is not for `omni` types, whose count is per host.
@@ -25,7 +25,7 @@ pub(super) struct Progress {
 
 impl Progress {
     /// `jobs` is the state before the request.
-    pub(super) fn new(release: &Release, wanted: &ProcessCounts, jobs: Vec<Job>) -> Self {
+    pub fn new(release: &Release, wanted: &ProcessCounts, jobs: Vec<Job>) -> Self {
         let is_on_each_host =
             |name: &String| release.processes.get(name).is_none_or(|process| process.omni);
         let mut progress = Self {
@@ -44,7 +44,7 @@ impl Progress {
     }
 
     /// Records a job's state. Returns the job if it has a requested type.
-    pub(super) fn record(&mut self, job: Job) -> Option<&Job> {
+    pub fn record(&mut self, job: Job) -> Option<&Job> {
         if job.release != self.release || !self.wanted.contains_key(&job.process_type) {
             return None;
         }
@@ -59,7 +59,7 @@ impl Progress {
     }
 
     /// How a job exited, unless it was stopped.
-    pub(super) fn unexpected_exit(&self, job: &Job) -> Option<String> {
+    pub fn unexpected_exit(&self, job: &Job) -> Option<String> {
         self.exited.get(&job.process_type).filter(|it| it.uuid == job.uuid).and_then(how_it_exited)
     }
 
@@ -69,7 +69,7 @@ impl Progress {
     }
 
     /// Whether a job is starting or stopping, which can take long. A crash loop does not count.
-    pub(super) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         self.jobs.values().any(|job| match job.state {
             Some(JobState::Starting) => job.restarts.unwrap_or(0) < CRASH_LOOP,
             state => state == Some(JobState::Stopping),
@@ -77,7 +77,7 @@ impl Progress {
     }
 
     /// Whether exactly the requested number of jobs is active, and all are up.
-    pub(super) fn is_reached(&self) -> bool {
+    pub fn is_reached(&self) -> bool {
         self.is_countable
             && self.wanted.iter().all(|(name, count)| self.is_reached_by(name, *count))
     }
@@ -90,7 +90,7 @@ impl Progress {
     }
 
     /// The remaining steps. Decreases when a new job starts or comes up, or a surplus job stops.
-    pub(super) fn distance(&self) -> i64 {
+    pub fn distance(&self) -> i64 {
         self.wanted.keys().map(|name| self.distance_of(name)).sum()
     }
 
@@ -118,7 +118,7 @@ impl Progress {
     }
 
     /// Describes the types that have not converged: `27 of 30 web up`.
-    pub(super) fn shortfall(&self) -> String {
+    pub fn shortfall(&self) -> String {
         let types = self.wanted.iter().filter(|(name, count)| !self.is_reached_by(name, **count));
         let texts = types.map(|(name, count)| {
             let up = self.count(name, |state| state == JobState::Up);
@@ -128,7 +128,7 @@ impl Progress {
     }
 
     /// Lines about the latest exit of each type, and about jobs that wait or could not start.
-    pub(super) fn reasons(&self) -> impl Iterator<Item = String> {
+    pub fn reasons(&self) -> impl Iterator<Item = String> {
         let exits = self.exited.values().filter_map(|job| Some((job, how_it_exited(job)?)));
         let is_held_up = |job: &&Job| job.state != Some(JobState::Up) && job.exit_status.is_none();
         let errors = self.jobs.values().filter(is_held_up).filter_map(|job| {
@@ -137,109 +137,5 @@ impl Progress {
         exits
             .chain(errors)
             .map(|(job, why)| format!("{} {}: {why}", job.process_type, shown_id(job)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const R: &str = "0b000000-0000-4000-8000-000000000001";
-
-    fn job(n: u32, kind: &str, state: &str) -> Job {
-        let json = format!(
-            r#"{{"uuid":"0f000000-0000-4000-8000-{n:012}","release":"{R}","type":"{kind}","state":"{state}"}}"#
-        );
-        serde_json::from_str(&json).unwrap()
-    }
-
-    fn release() -> Release {
-        let json = format!(
-            r#"{{"id":"{R}","processes":{{"web":{{}},"clock":{{}},"each":{{"omni":true}}}}}}"#
-        );
-        serde_json::from_str(&json).unwrap()
-    }
-
-    fn wanted(name: &str, count: u32) -> ProcessCounts {
-        [(name.to_owned(), count)].into()
-    }
-
-    #[test]
-    fn other_process_types_are_ignored() {
-        let mut progress = Progress::new(&release(), &wanted("web", 2), vec![job(1, "web", "up")]);
-        assert!(!progress.is_reached());
-        assert!(progress.record(job(9, "clock", "down")).is_none());
-        assert!(progress.record(job(2, "web", "starting")).is_some());
-        assert!(!progress.is_reached());
-        progress.record(job(2, "web", "up"));
-        assert!(progress.is_reached());
-    }
-
-    #[test]
-    fn scale_down_waits_for_stopping_jobs() {
-        let jobs = vec![job(1, "web", "up"), job(2, "web", "up")];
-        let mut progress = Progress::new(&release(), &wanted("web", 1), jobs);
-        progress.record(job(2, "web", "stopping"));
-        assert!(!progress.is_reached());
-        progress.record(job(2, "web", "down"));
-        assert!(progress.is_reached());
-    }
-
-    #[test]
-    fn crash_loop_is_not_progress() {
-        let mut progress = Progress::new(&release(), &wanted("web", 2), vec![]);
-        let mut distances = vec![progress.distance()];
-        for (n, state) in [(1, "pending"), (1, "starting"), (1, "up"), (2, "starting")] {
-            progress.record(job(n, "web", state));
-            distances.push(progress.distance());
-        }
-        assert_eq!(distances, [4, 4, 3, 2, 1]);
-        assert_eq!(progress.shortfall(), "1 of 2 web up");
-        for (n, state) in [(2, "down"), (3, "pending"), (3, "starting"), (3, "down")] {
-            progress.record(job(n, "web", state));
-            assert!(progress.distance() >= 1);
-        }
-        let jobs = vec![job(1, "web", "up"), job(2, "web", "up")];
-        let mut progress = Progress::new(&release(), &wanted("web", 1), jobs);
-        let mut distances = vec![progress.distance()];
-        for state in ["stopping", "down"] {
-            progress.record(job(2, "web", state));
-            distances.push(progress.distance());
-        }
-        assert_eq!(distances, [2, 1, 0]);
-    }
-
-    #[test]
-    fn only_unexpected_exits_are_reported() {
-        let exited = |n, status| Job { exit_status: Some(status), ..job(n, "web", "down") };
-        let jobs = vec![exited(1, 9), job(2, "web", "up"), job(3, "web", "up")];
-        let mut progress = Progress::new(&release(), &wanted("web", 1), jobs);
-        progress.record(exited(3, 143));
-        assert_eq!(progress.reasons().count(), 0);
-        progress.record(exited(2, 3));
-        assert_eq!(progress.unexpected_exit(&exited(2, 3)).unwrap(), "exit status 3");
-        let reasons: Vec<_> = progress.reasons().collect();
-        assert!(reasons.len() == 1 && reasons[0].ends_with("2: exit status 3"), "{reasons:?}");
-    }
-
-    #[test]
-    fn slow_jobs_are_busy_but_crash_loops_are_not() {
-        let mut progress = Progress::new(&release(), &wanted("web", 1), vec![]);
-        for (state, restarts, want) in [
-            ("pending", 0, false),
-            ("starting", 0, true),
-            ("starting", 5, false),
-            ("up", 0, false),
-            ("stopping", 5, true),
-        ] {
-            progress.record(Job { restarts: Some(restarts), ..job(1, "web", state) });
-            assert_eq!(progress.is_busy(), want, "{state} {restarts}");
-        }
-    }
-
-    #[test]
-    fn omni_types_are_left_to_the_controller() {
-        let progress = Progress::new(&release(), &wanted("each", 1), vec![job(1, "each", "up")]);
-        assert!(!progress.is_reached());
     }
 }

@@ -6,14 +6,14 @@ use crate::error::Error;
 
 /// Counts and tags by process type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Request {
-    pub(super) counts: ProcessCounts,
-    pub(super) tags: ProcessTags,
+pub struct Request {
+    pub counts: ProcessCounts,
+    pub tags: ProcessTags,
 }
 
 impl Request {
     /// Reads the arguments; every type must be one of the release's. Relative changes apply to `current`.
-    pub(super) fn parse(
+    pub fn parse(
         specs: &[String],
         release: &Release,
         current: &ProcessCounts,
@@ -84,60 +84,4 @@ fn quantity(count: &str, text: &str) -> Result<u32, Error> {
         )));
     }
     u32::try_from(count).map_err(|_| unreadable())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn parse(words: &str) -> Result<Request, String> {
-        let mut release = Release::default();
-        for name in ["web", "worker"] {
-            release.processes.insert(name.to_owned(), controller_api::ProcessType::default());
-        }
-        let words: Vec<String> = words.split(' ').map(str::to_owned).collect();
-        Request::parse(&words, &release, &[("web".to_owned(), 2)].into())
-            .map_err(|error| error.to_string())
-    }
-
-    #[test]
-    fn counts_and_tags_are_parsed() {
-        let request = parse("web=3,disk=ssd,fast worker=0").unwrap();
-        assert_eq!(request.counts, [("web".to_owned(), 3), ("worker".to_owned(), 0)].into());
-        let tags = [("disk".to_owned(), "ssd".to_owned()), ("fast".to_owned(), "true".to_owned())];
-        assert_eq!(request.tags, [("web".to_owned(), tags.into())].into());
-    }
-
-    #[test]
-    fn relative_changes_apply_to_the_current_counts() {
-        for (words, name, want) in [
-            ("web+1", "web", 3),
-            ("web-2", "web", 0),
-            ("worker+2", "worker", 2),
-            ("web=5 web-1", "web", 4),
-        ] {
-            assert_eq!(parse(words).unwrap().counts, [(name.to_owned(), want)].into(), "{words}");
-        }
-        assert_eq!(parse("web-3"), Err("cannot scale web-3: web is scaled to 2".to_owned()));
-        assert_eq!(parse("wbe+1"), Err("ERROR: unknown process types: \"wbe\"".to_owned()));
-    }
-
-    #[test]
-    fn errors_match_the_original_client() {
-        for (words, want) in [
-            ("web", "ERROR: scale args must be of the form <typ>=<spec>"),
-            ("web=x", "ERROR: could not parse quantity in \"web=x\""),
-            ("web=-1", "ERROR: process quantities cannot be negative in \"web=-1\""),
-            ("zz=1 aa=2", "ERROR: unknown process types: \"zz\", \"aa\""),
-        ] {
-            assert_eq!(parse(words), Err(want.to_owned()));
-        }
-    }
-
-    #[test]
-    fn forms_that_would_scale_differently_than_intended_are_refused() {
-        assert!(parse("web=+1").unwrap_err().contains("without a sign"));
-        assert!(parse("web=1,worker=1").unwrap_err().contains("with spaces"));
-        assert!(parse("web=1,web").is_ok());
-    }
 }

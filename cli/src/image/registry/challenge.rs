@@ -2,7 +2,7 @@
 
 /// An authentication scheme and its parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Challenge {
+pub enum Challenge {
     Basic,
     /// A token issued by `realm`.
     Bearer {
@@ -13,7 +13,7 @@ pub(super) enum Challenge {
 
 impl Challenge {
     /// Reads `Basic …` or `Bearer realm="…",service="…",scope="…"`.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let (scheme, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         if scheme.eq_ignore_ascii_case("basic") {
             return Some(Self::Basic);
@@ -40,31 +40,4 @@ fn parameter(list: &str, name: &str) -> Option<String> {
         rest = after;
     }
     None
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn challenges_are_read() {
-        let bearer = |realm: &str, service: &str| {
-            Some(Challenge::Bearer { realm: realm.to_owned(), service: service.to_owned() })
-        };
-        for (text, want) in [
-            ("Basic realm=\"Registry\"", Some(Challenge::Basic)),
-            ("basic", Some(Challenge::Basic)),
-            (
-                r#"Bearer realm="https://a/token",scope="repository:x:pull,push", service="reg""#,
-                bearer("https://a/token", "reg"),
-            ),
-            ("Bearer realm=https://a/token,service=reg", bearer("https://a/token", "reg")),
-            (r#"Bearer realm="https://a/token""#, bearer("https://a/token", "")),
-            (r#"Bearer realm="https://a"#, None),
-            ("Bearer service=\"reg\"", None),
-            ("Negotiate", None),
-        ] {
-            assert_eq!(Challenge::parse(text), want, "{text}");
-        }
-    }
 }

@@ -14,13 +14,14 @@ use crate::context::Context;
 use crate::error::Result;
 
 /// A partial file that has not been written for this long belongs to a command that was killed.
-const ABANDONED_AFTER: Duration = Duration::from_secs(6 * 60 * 60);
+pub const ABANDONED_AFTER: Duration = Duration::from_secs(6 * 60 * 60);
 
-pub(super) struct Place(pub(super) Storage);
+#[derive(Debug)]
+pub struct Place(pub Storage);
 
 impl Place {
     /// A directory, or a bucket written as `s3://BUCKET/PREFIX`.
-    pub(super) fn new(text: &str, directory: &Path) -> Result<Self> {
+    pub fn new(text: &str, directory: &Path) -> Result<Self> {
         Ok(Self(Storage::new(text, directory, |name| std::env::var(name).ok())?))
     }
 
@@ -35,7 +36,7 @@ impl Place {
 
     /// Deletes the expired backups of `new`'s cluster. Returns the number of backups that belong to other clusters or
     /// do not name one.
-    pub(super) async fn delete_expired(&self, new: &BackupName, keep: usize) -> Result<usize> {
+    pub async fn delete_expired(&self, new: &BackupName, keep: usize) -> Result<usize> {
         let stored: Vec<_> = self.backups().await?.into_iter().map(|(name, _)| name).collect();
         for name in expired_backups(&stored, new, keep) {
             self.0.delete(&name.file_name()).await?;
@@ -59,7 +60,7 @@ impl Place {
 }
 
 /// Deletes the partial files that killed backups left in a directory.
-pub(super) fn remove_abandoned(directory: &Path) -> io::Result<()> {
+pub fn remove_abandoned(directory: &Path) -> io::Result<()> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
@@ -73,48 +74,4 @@ pub(super) fn remove_abandoned(directory: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_old_partial_backups_are_removed() {
-        let directory = tempfile::tempdir().unwrap();
-        let old = std::time::SystemTime::now() - ABANDONED_AFTER * 2;
-        let files = [
-            ".flynn-backup-a.tar.1.partial",
-            "flynn-backup-a.tar",
-            ".flynn-backup-b.tar.2.partial",
-        ]
-        .map(|name| directory.path().join(name));
-        for file in &files[..2] {
-            std::fs::File::create(file).unwrap().set_modified(old).unwrap();
-        }
-        std::fs::write(&files[2], "").unwrap();
-        remove_abandoned(directory.path()).unwrap();
-        assert_eq!(files.map(|file| file.exists()), [false, true, true]);
-    }
-
-    #[tokio::test]
-    async fn only_expired_backups_of_this_cluster_are_deleted() {
-        let directory = tempfile::tempdir().unwrap();
-        let kept = [
-            "flynn-backup-2026-01-01_030000.tar",
-            "flynn-backup-2026-01-02_030000-bbbbbbbb.tar",
-            "flynn-backup-2026-01-04_030000-aaaaaaaa.tar",
-            "notes.txt",
-        ];
-        for name in kept.into_iter().chain(["flynn-backup-2026-01-03_030000-aaaaaaaa.tar.age"]) {
-            std::fs::write(directory.path().join(name), "").unwrap();
-        }
-        let place = Place::new(".", directory.path()).unwrap();
-        let new = BackupName::parse(kept[2]).unwrap();
-        assert_eq!(place.delete_expired(&new, 1).await.unwrap(), 2);
-        let left = place.0.list().await.unwrap();
-        let mut left: Vec<_> = left.into_iter().map(|(name, _)| name).collect();
-        left.sort();
-        assert_eq!(left, kept);
-    }
 }

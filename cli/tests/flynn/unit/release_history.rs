@@ -1,0 +1,39 @@
+//! Tests of `commands::release::history`.
+
+use cli::internals::release_history::History;
+use controller_api::{Deployment, Release};
+
+const IDS: [&str; 3] = [
+    "0b000000-0000-4000-8000-000000000001",
+    "0b000000-0000-4000-8000-000000000002",
+    "0b000000-0000-4000-8000-000000000003",
+];
+
+fn release(id: &str, meta: &str) -> Release {
+    serde_json::from_str(&format!(r#"{{"id":"{id}","meta":{{{meta}}}}}"#)).unwrap()
+}
+
+#[test]
+fn table_shows_status_commit_and_author() {
+    let ended = |id: &str, status: &str| -> Deployment {
+        serde_json::from_str(&format!(r#"{{"new_release":"{id}","status":"{status}"}}"#)).unwrap()
+    };
+    let git = r#""git.commit":"0123456789abcdef","git.author":"Ada""#;
+    let history = History {
+        releases: vec![release(IDS[2], git), release(IDS[1], git), release(IDS[0], "")],
+        current: release(IDS[1], "").id,
+        deployments: vec![
+            ended(IDS[2], "failed"),
+            ended(IDS[1], "complete"),
+            ended(IDS[1], "failed"),
+        ],
+    };
+    let blank = " ".repeat(34);
+    let want = format!(
+        "ID{blank}  Created  Status   Commit      Author\n\
+         {}           failed   0123456789  Ada\n{}           current  0123456789  Ada\n\
+         {}                                \n",
+        IDS[2], IDS[1], IDS[0]
+    );
+    assert_eq!(history.table().render(), want);
+}
