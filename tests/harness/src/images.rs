@@ -4,45 +4,24 @@
 //! named by the hash of its content, so that unchanged programs keep their layer.
 
 mod clients;
+mod debian;
 mod export;
 
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
 use kit_artifact::Architecture;
-use kit_squashfs::Times;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use self::debian::DebianLayers;
 pub use self::export::export;
-use crate::mirrors::Mirrors;
 
-/// Increased when layers are made in another way, so that cached ones are not used.
-const RECIPE: u32 = 4;
-/// An older Debian layer is built again, so that it gets security updates.
-const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
-
-/// Paths of a Debian system that no job needs.
-const EXCLUDED: [&str; 5] = [
-    "/usr/share/man/*",
-    "/usr/share/doc/*",
-    "/usr/share/info/*",
-    "/usr/share/locale/*",
-    "/usr/share/lintian/*",
-];
-
-/// Removes what differs between two runs or tells of the building machine: package lists, its name and name servers, and
-/// the private key and the database that PostgreSQL's packages create.
-const CLEAN_UP: &str = r#"cd "$1" &&
-rm -rf var/lib/apt/lists/* var/cache/apt/*.bin etc/postgresql/* var/lib/postgresql/* etc/ssl/*/ssl-cert-snakeoil.* &&
-if [ -d etc/ssl/certs ]; then find etc/ssl/certs -lname 'ssl-cert-snakeoil.*' -delete; fi &&
-echo localhost >etc/hostname && rm -f etc/resolv.conf && : >etc/resolv.conf"#;
 /// The certificate authorities of Debian's package, without those that this machine's operator added.
 const PUBLIC_ROOTS: &str = "/usr/share/ca-certificates/mozilla";
 
@@ -56,6 +35,9 @@ struct Definition {
     suite: Option<String>,
     #[serde(default)]
     packages: Vec<String>,
+    /// The packages that all images of a group list are installed once. Larger groups come first.
+    #[serde(default)]
+    groups: Vec<String>,
     #[serde(default)]
     binaries: Vec<String>,
     #[serde(default)]
@@ -148,10 +130,11 @@ pub fn build(
     other_clients: Option<&Path>,
     selection: &Selection,
 ) -> anyhow::Result<()> {
+    let mut debian = DebianLayers::new(cache, selection.architecture);
     for (name, definition) in selected(selection)? {
         let mut layers = Vec::new();
-        layers.extend(base_layer(cache, &definition, selection.architecture)?);
-        layers.extend(binary_layer(cache, bin, &definition, selection)?);
+        layers.extend(debian.layer(&definition)?);
+        layers.extend(binary_layer(cache, &mut debian, bin, &definition, selection)?);
         if definition.clients {
             layers.push(staged_layer(cache, |staged| {
                 clients::stage(bin, selection.architecture, other_clients, staged)?;
@@ -170,8 +153,9 @@ pub fn build(
 
 /// Makes only the Debian layers.
 pub fn build_bases(cache: &Path, selection: &Selection) -> anyhow::Result<()> {
+    let mut debian = DebianLayers::new(cache, selection.architecture);
     for (_, definition) in selected(selection)? {
-        base_layer(cache, &definition, selection.architecture)?;
+        debian.layer(&definition)?;
     }
     Ok(())
 }
@@ -215,95 +199,9 @@ fn definitions() -> anyhow::Result<Vec<(String, Definition)>> {
     Ok(found)
 }
 
-fn base_layer_name(
-    suite: &str,
-    sources: &[String],
-    packages: &[String],
-    architecture: Architecture,
-) -> String {
-    let key = format!("{RECIPE} {sources:?} {packages:?} {EXCLUDED:?}");
-    let key = match architecture {
-        Architecture::Amd64 => key,
-        Architecture::Arm64 => format!("{key} {architecture}"),
-    };
-    let digest = hex::encode(Sha256::digest(key.as_bytes()));
-    format!("debian-{suite}-{}.squashfs", &digest[..16])
-}
-
-fn base_layer(
-    cache: &Path,
-    definition: &Definition,
-    architecture: Architecture,
-) -> anyhow::Result<Option<PathBuf>> {
-    let Some(suite) = &definition.suite else { return Ok(None) };
-    let sources = Mirrors::of_this_machine().sources(suite);
-    let name = base_layer_name(suite, &sources, &definition.packages, architecture);
-    let path = cache.join("layers").join(name);
-    if !is_current(&path) {
-        let started = Instant::now();
-        match make_base(suite, &sources, &definition.packages, architecture, &path) {
-            Ok(()) => say(&format!("{}: {} s", path.display(), started.elapsed().as_secs())),
-            // A platform must be able to restart while the mirror is unavailable.
-            Err(error) if path.exists() => {
-                say(&format!("warning: {} may lack security updates: {error:#}", path.display()));
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(Some(path))
-}
-
-fn is_current(layer: &Path) -> bool {
-    let built = std::fs::metadata(layer).and_then(|metadata| metadata.modified());
-    built.is_ok_and(|built| built.elapsed().unwrap_or_default() < MAX_AGE)
-}
-
-/// mmdebstrap writes a tar stream, sqfstar a squashfs file: nothing is unpacked on this machine's
-/// file systems except in mmdebstrap's own temporary directory.
-fn make_base(
-    suite: &str,
-    sources: &[String],
-    packages: &[String],
-    architecture: Architecture,
-    path: &Path,
-) -> anyhow::Result<()> {
-    let directory = path.parent().context("a layer has a directory")?;
-    std::fs::create_dir_all(directory)?;
-    let part = path.with_extension(format!("part-{}", std::process::id()));
-    let mut bootstrap = Command::new("mmdebstrap");
-    bootstrap.args(["--variant=minbase", "--mode=root", "--format=tar", "--quiet"]);
-    if architecture != Architecture::NATIVE {
-        // The check needs arch-test, and accepts only an emulator that is installed on the machine.
-        bootstrap.arg(format!("--architectures={architecture}")).arg("--skip=check/qemu");
-        bootstrap.arg(r#"--extract-hook=script/native-tools-hook add "$1""#);
-        bootstrap.arg(r#"--customize-hook=script/native-tools-hook remove "$1""#);
-    }
-    bootstrap.arg(format!("--include={}", packages.join(",")));
-    bootstrap.args(["--aptopt=Apt::Install-Recommends \"false\""]);
-    for excluded in EXCLUDED {
-        bootstrap.arg(format!("--dpkgopt=path-exclude={excluded}"));
-    }
-    bootstrap.arg("--dpkgopt=path-include=/usr/share/doc/*/copyright");
-    bootstrap.arg(format!("--customize-hook={CLEAN_UP}"));
-    bootstrap.args([suite, "-"]).args(sources);
-    bootstrap.env("SOURCE_DATE_EPOCH", "0").stdin(Stdio::null()).stdout(Stdio::piped());
-    let mut bootstrap = bootstrap.spawn().context("cannot start mmdebstrap")?;
-    let mut tar = bootstrap.stdout.take().context("its output was asked for")?;
-    let squashed =
-        kit_squashfs::from_tar(&part, Times::Zero, move |to| std::io::copy(&mut tar, to));
-    let bootstrapped = bootstrap.wait()?;
-    if !bootstrapped.success() {
-        drop(std::fs::remove_file(&part));
-        let cause = squashed.err().map(|error| format!("; {error}")).unwrap_or_default();
-        bail!("cannot create the {suite} layer: mmdebstrap {bootstrapped}{cause}");
-    }
-    squashed.with_context(|| format!("cannot create the {suite} layer"))??;
-    File::open(&part)?.sync_all()?;
-    Ok(std::fs::rename(&part, path)?)
-}
-
 fn binary_layer(
     cache: &Path,
+    debian: &mut DebianLayers,
     bin: &Path,
     definition: &Definition,
     selection: &Selection,
@@ -313,7 +211,7 @@ fn binary_layer(
     }
     let layer = staged_layer(cache, |staged| {
         stage_ca_bundle(definition, selection, staged)?;
-        stage_files(cache, bin, definition, selection.architecture, staged)
+        stage_files(debian, bin, definition, staged)
     });
     layer.map(Some)
 }
@@ -331,10 +229,9 @@ fn staged_layer(
 }
 
 fn stage_files(
-    cache: &Path,
+    debian: &mut DebianLayers,
     bin: &Path,
     definition: &Definition,
-    architecture: Architecture,
     staged: &Path,
 ) -> anyhow::Result<()> {
     stage_programs(bin, definition, staged)?;
@@ -350,20 +247,16 @@ fn stage_files(
     }
     for copied in &definition.copies {
         let to = inside(staged, &copied.path)?;
-        std::fs::write(&to, file_of_image(cache, copied, architecture)?)?;
+        std::fs::write(&to, file_of_image(debian, copied)?)?;
     }
     Ok(())
 }
 
-fn file_of_image(
-    cache: &Path,
-    copied: &Copied,
-    architecture: Architecture,
-) -> anyhow::Result<Vec<u8>> {
+fn file_of_image(debian: &mut DebianLayers, copied: &Copied) -> anyhow::Result<Vec<u8>> {
     let Copied { image, file, .. } = copied;
     let definition = definitions()?.into_iter().find(|(name, _)| name == image);
     let (_, definition) = definition.with_context(|| format!("there is no image {image:?}"))?;
-    let layer = base_layer(cache, &definition, architecture)?;
+    let layer = debian.layer(&definition)?;
     let layer = layer.with_context(|| format!("the image {image} has no Debian layer"))?;
     let output = Command::new("unsquashfs")
         .arg("-cat")
@@ -477,38 +370,6 @@ mod tests {
         assert!(Selection::default().includes("test-apps", &tests));
         let named = Selection { names: vec!["core".to_owned()], ..Selection::default() };
         assert!(named.includes("core", &ours) && !named.includes("test-apps", &tests));
-    }
-
-    #[test]
-    fn a_debian_layer_keeps_no_key_and_nothing_of_the_building_machine() {
-        let root = tempfile::tempdir().unwrap();
-        let at = |path: &str| inside(root.path(), &Path::new("/").join(path)).unwrap();
-        let gone = ["etc/ssl/private/ssl-cert-snakeoil.key", "var/lib/postgresql/17/PG_VERSION"];
-        for path in gone.iter().chain(&["etc/hostname", "etc/resolv.conf"]) {
-            std::fs::write(at(path), "private").unwrap();
-        }
-        std::os::unix::fs::symlink("ssl-cert-snakeoil.pem", at("etc/ssl/certs/1.0")).unwrap();
-        let hook = Command::new("sh").args(["-c", CLEAN_UP, "hook"]).arg(root.path()).status();
-        assert!(hook.unwrap().success());
-        assert!(
-            gone.iter().all(|path| !at(path).exists()) && !at("etc/ssl/certs/1.0").is_symlink()
-        );
-        let read = |path| std::fs::read_to_string(at(path)).unwrap();
-        assert_eq!([read("etc/hostname"), read("etc/resolv.conf")], ["localhost\n", ""]);
-    }
-
-    #[test]
-    fn each_architecture_has_its_own_debian_layer() {
-        let name = |architecture| base_layer_name("trixie", &[], &[], architecture);
-        assert_ne!(name(Architecture::Amd64), name(Architecture::Arm64));
-    }
-
-    #[test]
-    fn a_debian_layer_expires() {
-        let layer = tempfile::NamedTempFile::new().unwrap();
-        assert!(is_current(layer.path()) && !is_current(Path::new("/nonexistent")));
-        layer.as_file().set_modified(std::time::SystemTime::now() - MAX_AGE).unwrap();
-        assert!(!is_current(layer.path()));
     }
 
     #[test]
