@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use deadpool_postgres::{
-    ClientWrapper, Hook, HookError, ManagerConfig, RecyclingMethod, Runtime, Timeouts,
+    ClientWrapper, Hook, HookError, ManagerConfig, QueueMode, RecyclingMethod, Runtime, Timeouts,
 };
 use kit_backoff::Backoff;
 use parking_lot::Mutex;
@@ -82,6 +82,8 @@ impl Pool {
         let timeouts = Timeouts { wait: Some(WAIT), create: Some(CREATE), recycle: Some(CREATE) };
         let pool = deadpool_postgres::Pool::builder(manager)
             .max_size(size)
+            // The most recently used connection has the statements prepared and the server's caches filled.
+            .queue_mode(QueueMode::Lifo)
             .runtime(Runtime::Tokio1)
             .timeouts(timeouts)
             .pre_recycle(primary_only())
@@ -226,6 +228,17 @@ mod tests {
             seen.push(backend(&pool.client().await.unwrap()).await);
         }
         assert!(!before.contains(seen.last().unwrap()), "{before:?} {seen:?}");
+    }
+
+    #[tokio::test]
+    async fn the_most_recently_used_connection_is_reused() {
+        let database = TestDatabase::create().await;
+        let pool = Pool::new(database.settings(), 2).unwrap();
+        let (older, newer) = (pool.client().await.unwrap(), pool.client().await.unwrap());
+        let expected = backend(&newer).await;
+        drop(older);
+        drop(newer);
+        assert_eq!(backend(&pool.client().await.unwrap()).await, expected);
     }
 
     #[tokio::test]

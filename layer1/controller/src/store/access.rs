@@ -6,7 +6,7 @@ use kit_ids::AppId;
 use kit_pg::Row;
 
 use super::delegation::Principal;
-use super::{Db, all, execute, first, rows};
+use super::{Db, all, execute, first, rows, uncached};
 use crate::error::Result;
 
 /// The notification channel for changes of rights.
@@ -108,7 +108,7 @@ pub(crate) async fn apps_in_scope(db: &impl Db, grants: &[Grant]) -> Result<Vec<
         "SELECT {APP_COLUMNS} FROM apps WHERE deleted_at IS NULL \
          AND ($1 OR team = ANY($2) OR id = ANY($3::text[]::uuid[]))"
     );
-    all(db, &query, params! { is_cluster, teams, apps }, app_from_row).await
+    uncached::all(db, &query, params! { is_cluster, teams, apps }, app_from_row).await
 }
 
 /// The apps that have stored events, including deleted ones.

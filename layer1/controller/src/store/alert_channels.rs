@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::encryption::columns::CHANNEL_DESTINATION;
-use super::{Db, all, execute, first, rows, scalar};
+use super::{Db, all, execute, first, rows, scalar, uncached};
 use crate::error::Result;
 
 /// A channel's queue keeps its newest messages, for a limited time.
@@ -112,7 +112,8 @@ pub(crate) async fn enqueue(
     let query = "INSERT INTO alert_deliveries (channel_id, status, alert) \
          SELECT id, $3, $4 FROM alert_channels WHERE (app_id IS NULL OR app_id = $1::text::uuid) \
            AND ($2::text IS NULL OR id = $2::text::uuid)";
-    execute(change.tx(), query, params! { app, only, status.as_str(), Jsonb(alert) }).await
+    uncached::execute(change.tx(), query, params! { app, only, status.as_str(), Jsonb(alert) })
+        .await
 }
 
 /// Queues the notice of a successful deployment for the channels that want it.
@@ -166,9 +167,10 @@ pub(crate) async fn claim(
              AND id IN (SELECT channel_id FROM alert_deliveries) \
              AND coalesce((SELECT team FROM apps WHERE apps.id = app_id), '') <> ALL($2) \
            ORDER BY due_at LIMIT 1 FOR NO KEY UPDATE SKIP LOCKED) RETURNING id::text AS id";
-    let reserved =
-        first(db, reserve, &[&lease.as_secs_f64(), &busy_teams], |row| rows::text(row, "id"))
-            .await?;
+    let reserved = uncached::first(db, reserve, &[&lease.as_secs_f64(), &busy_teams], |row| {
+        rows::text(row, "id")
+    })
+    .await?;
     let Some(channel) = reserved else { return Ok(None) };
     // A statement of its own: the first one's snapshot may contain a message that another worker has just sent.
     let query = "SELECT channel_id::text AS channel, destination, failures, queued.id::text AS id, status, \

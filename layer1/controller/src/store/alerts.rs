@@ -8,7 +8,7 @@ use kit_clock::Wall;
 use kit_pg::Row;
 
 use super::change::Change;
-use super::{Db, all, execute, exists, first, one, rows};
+use super::{Db, all, execute, exists, first, one, rows, uncached};
 use crate::error::Result;
 
 const SELECT: &str = "SELECT kind, app_id::text AS app_id, apps.name AS app, subject, summary, cause, command, \
@@ -41,7 +41,7 @@ pub(crate) async fn firing(db: &impl Db, app: Option<&str>) -> Result<Vec<Alert>
         "{SELECT} WHERE is_firing AND ($1::text IS NULL OR app_id = $1::text::uuid) \
          ORDER BY since, kind, subject"
     );
-    all(db, &query, &[&app], alert).await
+    uncached::all(db, &query, &[&app], alert).await
 }
 
 pub(crate) async fn find(db: &impl Db, key: &Key) -> Result<Alert> {

@@ -6,7 +6,7 @@ use kit_ids::AppId;
 use kit_pg::Row;
 
 use super::alert_facts::IS_CRASH;
-use super::{Db, all, rows};
+use super::{Db, all, rows, uncached};
 use crate::error::Result;
 
 /// The selected apps, and the process types of their current releases that should have jobs.
@@ -62,7 +62,7 @@ pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, F
         };
         Ok((rows::parsed(row, "app_id")?, facts))
     };
-    all(db, &query, &[&apps], read).await
+    uncached::all(db, &query, &[&apps], read).await
 }
 
 /// Unlike alerts, these need no channel, and those of jobs end as soon as another release is current.
@@ -90,7 +90,7 @@ pub(crate) async fn job_problems(
          FROM found ORDER BY app_id, kind, type, at DESC"
     );
     let (crashes, memory) = (CRASH_WINDOW.as_secs_f64(), MEMORY_WINDOW.as_secs_f64());
-    all(db, &query, params! { apps, crashes, memory, OUT_OF_MEMORY }, problem).await
+    uncached::all(db, &query, params! { apps, crashes, memory, OUT_OF_MEMORY }, problem).await
 }
 
 /// A failed build or deployment counts until a newer one begins. If the app has code to run, it counts for a day at most.
@@ -125,7 +125,7 @@ pub(crate) async fn other_problems(
            WHERE problem IS NOT NULL AND routes.deleted_at IS NULL AND path = '/' AND NOT shadowed \
              AND routes.certificate_id IS NULL AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false'"
     );
-    all(db, &query, &[&apps], problem).await
+    uncached::all(db, &query, &[&apps], problem).await
 }
 
 /// The app, the domain and the PEM text of each certificate that a user has uploaded.

@@ -7,7 +7,7 @@ use kit_ids::AppId;
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
-use super::{Db, all, execute, exists, one, rows, single_row};
+use super::{Db, all, execute, exists, one, rows, single_row, uncached};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, name, meta, strategy, release_id::text AS release_id, \
@@ -31,7 +31,7 @@ pub(crate) async fn list(db: &impl Db, grants: &[access::Grant]) -> Result<Vec<A
         "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL \
          AND ($1 OR team = ANY($2) OR id = ANY($3::text[]::uuid[])) ORDER BY created_at DESC"
     );
-    all(db, &query, params! { is_cluster, teams, apps }, from_row).await
+    uncached::all(db, &query, params! { is_cluster, teams, apps }, from_row).await
 }
 
 /// The names of the teams that an app can belong to.
@@ -211,7 +211,7 @@ pub(crate) async fn find_any(db: &impl Db, id: &str) -> Result<App> {
 pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<String, App>> {
     let query = format!("SELECT {COLUMNS} FROM apps WHERE id = ANY($1::text[]::uuid[])");
     let read = |row: &Row| Ok((rows::text(row, "id")?, from_row(row)?));
-    Ok(all(db, &query, &[&ids], read).await?.into_iter().collect())
+    Ok(uncached::all(db, &query, &[&ids], read).await?.into_iter().collect())
 }
 
 /// Locks the app, so that deployments and scale requests of one app follow each other, and reads it again: it may

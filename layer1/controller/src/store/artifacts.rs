@@ -9,7 +9,7 @@ use kit_pg::{Json as Jsonb, Row};
 use serde_json::json;
 
 use super::change::Change;
-use super::{AppFilter, Db, OF_APPS, all, execute, exists, one, rows};
+use super::{AppFilter, Db, OF_APPS, all, execute, exists, one, rows, uncached};
 use crate::error::Result;
 
 const COLUMNS: &str = "artifacts.id::text AS id, type, uri, meta, manifest, hashes, size, layer_url_template, \
@@ -21,13 +21,13 @@ pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Artifa
         "SELECT {COLUMNS} FROM artifacts WHERE deleted_at IS NULL AND ($1::text[] IS NULL OR meta ->> $2 = 'true' \
            OR artifacts.id IN (SELECT artifact_id FROM app_artifacts WHERE {OF_APPS})) ORDER BY created_at DESC"
     );
-    all(db, &query, &[&apps, &META_SYSTEM_IMAGE], from_row).await
+    uncached::all(db, &query, &[&apps, &META_SYSTEM_IMAGE], from_row).await
 }
 
 /// The IDs of the apps' artifacts.
 pub(crate) async fn owned_by(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<ArtifactId>> {
     let query = format!("SELECT artifact_id::text AS id FROM app_artifacts WHERE {OF_APPS}");
-    all(db, &query, &[&apps], |row| rows::parsed(row, "id")).await
+    uncached::all(db, &query, &[&apps], |row| rows::parsed(row, "id")).await
 }
 
 /// The existing apps that own the artifact.
@@ -79,7 +79,7 @@ pub(crate) async fn of_release(db: &impl Db, release: &str) -> Result<Vec<Artifa
 pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<String, Artifact>> {
     let query = format!("SELECT {COLUMNS} FROM artifacts WHERE id = ANY($1::text[]::uuid[])");
     let read = |row: &Row| Ok((rows::text(row, "id")?, from_row(row)?));
-    Ok(all(db, &query, &[&ids], read).await?.into_iter().collect())
+    Ok(uncached::all(db, &query, &[&ids], read).await?.into_iter().collect())
 }
 
 /// Up to a hundred images in the blob store that are older than `age` and have no release, locked. Images of

@@ -9,7 +9,7 @@ use kit_ids::AppId;
 use kit_pg::{PgError, Row, Transaction};
 use sha2::{Digest as _, Sha256};
 
-use super::{Db, all, rows};
+use super::{Db, all, rows, uncached};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id, created_at, actor, address, action, request, app_id::text AS app_id, app, \
@@ -144,7 +144,7 @@ pub(crate) async fn list(db: &impl Db, selection: &Selection) -> Result<Vec<Audi
          ORDER BY id DESC LIMIT $4"
     );
     let values = params! { selection.before, selection.apps, selection.actor, selection.count };
-    all(db, &query, values, |row| {
+    uncached::all(db, &query, values, |row| {
         let Stored { id, created_at, entry, hash } = from_row(row)?;
         let NewEntry { actor, address, action, request, app_id, app, outcome, detail } = entry;
         let detail = serde_json::from_str(&detail).map_err(|error| Error::internal(&error))?;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::encryption::columns::RELEASE_ENV;
-use super::{Db, all, execute, exists};
+use super::{Db, all, execute, exists, uncached};
 use crate::error::Result;
 
 /// The apps that get the component key as `CONTROLLER_KEY`, besides the provider `redis`.
@@ -83,7 +83,7 @@ pub(crate) async fn component_releases(
              WHERE d.app_id = apps.id AND d.finished_at IS NULL AND releases.id IN (d.old_release_id, d.new_release_id))) \
          ORDER BY apps.name";
     let components = COMPONENTS.as_slice();
-    all(db, sql, params![META_SYSTEM_APP, components, META_PROVIDER], |row| {
+    uncached::all(db, sql, params![META_SYSTEM_APP, components, META_PROVIDER], |row| {
         Ok((row.try_get(0)?, RELEASE_ENV.json(row)?))
     })
     .await

@@ -4,7 +4,7 @@ use controller_api::{ClusterBackup, Event, EventType, Timestamp};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::encryption::columns::EVENT_DATA;
-use super::{Db, all, first, key_and_size, one, rows, scalar};
+use super::{Db, all, first, key_and_size, one, rows, scalar, uncached};
 use crate::error::{Error, Result};
 
 /// The columns that [`from_row`] reads.
@@ -49,7 +49,7 @@ pub(crate) async fn keys(db: &impl Db, filter: &Filter, range: Range) -> Result<
     let values = params! {
         range.after, range.before, filter.app, filter.types, filter.object_id, range.count, filter.visible,
     };
-    all(db, &query, values, key_and_size).await
+    uncached::all(db, &query, values, key_and_size).await
 }
 
 /// The events with these IDs, in that order.

@@ -4,7 +4,7 @@ use alerting::{App, UnbuiltPush};
 use kit_ids::AppId;
 
 use super::change::Change;
-use super::{Db, all, execute, exists, first, rows};
+use super::{Db, execute, exists, first, rows, uncached};
 use crate::error::Result;
 
 /// The branches of one app or of all whose latest push waits, is being built, or was not built. A build with a
@@ -19,7 +19,7 @@ pub(crate) async fn unbuilt(db: &impl Db, app: Option<&AppId>) -> Result<Vec<Unb
          WHERE l.is_connected AND a.deleted_at IS NULL AND ($1::text IS NULL OR a.id = $1::text::uuid) \
            AND (is_waiting OR b.state IN ('queued', 'running') OR (b.state = 'failed' AND b.release_id IS NULL \
              AND NOT EXISTS (SELECT 1 FROM builds WHERE app_id = a.id AND number > b.number AND state = 'succeeded')))";
-    all(db, query, params! { rows::text_of(app) }, |row| {
+    uncached::all(db, query, params! { rows::text_of(app) }, |row| {
         Ok(UnbuiltPush {
             app: App { id: rows::text(row, "app_id")?, name: rows::text(row, "name")? },
             branch: rows::text(row, "branch")?,

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::change::Change;
 use super::delegation::Principal;
 use super::encryption::columns::FORGE_SETTINGS;
-use super::{Db, all, execute, first, one, rows};
+use super::{Db, all, execute, first, one, rows, uncached};
 use crate::error::Result;
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, github_app::text AS github_app, settings, requester, \
@@ -215,7 +215,7 @@ pub(crate) async fn claim(
          RETURNING {COLUMNS}, (SELECT coalesce(team, '') FROM apps WHERE apps.id = app_id) AS team"
     );
     let read = |row: &Row| Ok((from_row(row)?, rows::text(row, "team")?));
-    first(db, &query, &[&lease.as_secs_f64(), &busy_teams], read).await
+    uncached::first(db, &query, &[&lease.as_secs_f64(), &busy_teams], read).await
 }
 
 pub(crate) async fn release(db: &impl Db, id: &str, next: Duration) -> Result<()> {

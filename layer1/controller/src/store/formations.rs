@@ -7,7 +7,7 @@ use kit_pg::{Json as Jsonb, Row};
 use super::change::Change;
 use super::{
     AppFilter, Db, OF_APPS, all, apps, artifacts, execute, optional_row, query_rows, releases,
-    rows, scale_requests,
+    rows, scale_requests, uncached,
 };
 use crate::error::{Error, Result};
 
@@ -48,7 +48,7 @@ pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<(Par
          AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
          AND {OF_APPS} ORDER BY updated_at DESC"
     );
-    let mut found = with_sizes(db, &query_rows(db, &query, &[&apps]).await?).await?;
+    let mut found = with_sizes(db, &uncached::query_rows(db, &query, &[&apps]).await?).await?;
     found.retain(|(partial, _)| !partial.formation.processes.is_empty());
     Ok(found)
 }

@@ -5,7 +5,7 @@ use controller_api::Grant;
 use kit_pg::Row;
 
 use super::change::Change;
-use super::{Db, all, execute, first, one, rows, scalar};
+use super::{Db, all, execute, first, one, rows, scalar, uncached};
 use crate::error::Result;
 
 const LOCK: i64 = 0x6163_636f_756e_7473;
@@ -61,7 +61,13 @@ pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
 pub(crate) async fn list(db: &impl Db, filter: &Filter) -> Result<Vec<Grant>> {
     let condition = Filter::condition("grants", "user_id");
     let query = format!("{SELECT} AND {condition} ORDER BY email, grants.team, apps.name");
-    all(db, &query, params! { filter.all, filter.teams, filter.apps, filter.user }, from_row).await
+    uncached::all(
+        db,
+        &query,
+        params! { filter.all, filter.teams, filter.apps, filter.user },
+        from_row,
+    )
+    .await
 }
 
 pub(crate) async fn of_scope(db: &impl Db, scope: &Scope) -> Result<Vec<Grant>> {

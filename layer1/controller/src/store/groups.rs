@@ -6,7 +6,7 @@ use kit_ids::{AppId, GroupId};
 use kit_pg::Row;
 
 use super::change::Change;
-use super::{Db, all, execute, first, one, rows, scalar};
+use super::{Db, execute, first, one, rows, scalar, uncached};
 use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, name, team, created_at, \
@@ -21,7 +21,7 @@ pub(crate) async fn list(db: &impl Db, grants: &[access::Grant]) -> Result<Vec<G
         "SELECT {COLUMNS} FROM groups WHERE $1 OR team = ANY($2) \
          OR id IN (SELECT group_id FROM apps WHERE apps.id = ANY($3::text[]::uuid[])) ORDER BY name"
     );
-    all(db, &query, params! { is_cluster, teams, apps }, from_row).await
+    uncached::all(db, &query, params! { is_cluster, teams, apps }, from_row).await
 }
 
 pub(crate) async fn find(db: &impl Db, id_or_name: &str) -> Result<Group> {

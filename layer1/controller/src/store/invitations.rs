@@ -8,7 +8,7 @@ use kit_pg::Row;
 use super::access::Token;
 use super::change::Change;
 use super::grants::{self, Filter, columns};
-use super::{Db, all, execute, first, one, rows, scalar};
+use super::{Db, execute, first, one, rows, scalar, uncached};
 use crate::error::Result;
 
 const SELECT: &str = "SELECT invitations.id::text AS id, email, invitations.team, apps.name AS app, \
@@ -48,7 +48,7 @@ pub(crate) async fn list(
          AND ($5::text IS NULL OR invitations.id = $5::text::uuid) ORDER BY invitations.created_at DESC"
     );
     let values = params! { filter.all, filter.teams, filter.apps, filter.user, only };
-    all(db, &query, values, from_row).await
+    uncached::all(db, &query, values, from_row).await
 }
 
 pub(crate) async fn with_digest(db: &impl Db, digest: &[u8]) -> Result<Option<Pending>> {

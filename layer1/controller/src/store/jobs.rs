@@ -8,8 +8,8 @@ use super::change::Change;
 use super::encryption::columns::JOB_ARGS;
 pub(crate) use super::job_names::{resolve, running};
 use super::{
-    AppFilter, Db, Keys, OF_APPS, PAGE, all, apps, exists, job_names, key_and_size, one,
-    query_rows, rows, scalar, single_row,
+    AppFilter, Db, Keys, OF_APPS, PAGE, all, apps, job_names, key_and_size, one, rows, scalar,
+    single_row, uncached,
 };
 use crate::error::{Error, Result};
 
@@ -37,7 +37,7 @@ pub(crate) async fn keys_of_app(db: &impl Db, app: &AppId) -> Result<Keys> {
 
 pub(crate) async fn active_keys(db: &impl Db, apps: AppFilter<'_>) -> Result<Keys> {
     let query = format!("{SELECT_KEYS} WHERE {IS_ACTIVE} AND {OF_APPS} ORDER BY updated_at DESC");
-    all(db, &query, &[&apps], key_and_size).await
+    uncached::all(db, &query, &[&apps], key_and_size).await
 }
 
 /// The jobs with these UUIDs, in that order.
@@ -119,7 +119,7 @@ pub(crate) async fn runs_elsewhere(
 ) -> Result<bool> {
     let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
          AND state IN ('starting', 'up') AND host_id <> ALL($3::text[]) LIMIT 1";
-    exists(db, query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await
+    uncached::exists(db, query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await
 }
 
 pub(crate) async fn count_running(db: &impl Db, app: &App, kind: &str) -> Result<u32> {
@@ -140,7 +140,7 @@ pub(crate) async fn count_in_states(
          WHERE release_id = $2::text::uuid AND app_id = $1::text::uuid AND type <> '' \
          AND state = ANY($3) GROUP BY type, state";
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
-    let found = query_rows(db, query, &[&app.as_str(), &id, &states]).await?;
+    let found = uncached::query_rows(db, query, &[&app.as_str(), &id, &states]).await?;
     let counted = |row| {
         let count: i64 = Row::try_get(row, "count")?;
         let count = u32::try_from(count).unwrap_or(u32::MAX);

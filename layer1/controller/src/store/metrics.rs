@@ -7,7 +7,7 @@ use kit_ids::AppId;
 use kit_tls::Leaf;
 
 use super::certificate_orders::ORDERED_FOR;
-use super::{Db, all, rows};
+use super::{Db, all, rows, uncached};
 use crate::error::Result;
 
 /// Joins routes with their app.
@@ -65,7 +65,7 @@ pub(crate) async fn route_names(
          FROM routes {APP_OF_ROUTE} WHERE {SERVED_ROUTES} AND ($1::text IS NULL OR apps.id = $1::text::uuid)"
     );
     let app = rows::text_of(app);
-    let routes = all(db, &query, &[&app], |row| {
+    let routes = uncached::all(db, &query, &[&app], |row| {
         let route = RouteName { app: rows::parsed(row, "app")?, name: rows::text(row, "name")? };
         Ok((rows::text(row, "id")?, route))
     })

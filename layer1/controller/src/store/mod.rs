@@ -4,7 +4,8 @@
 //!
 //! The query helpers in this module prepare a statement once per connection. A query must therefore name its result
 //! columns: a prepared `SELECT *` fails after a newer version has added a column. For the same reason, a
-//! migration must not change the type of a column.
+//! migration must not change the type of a column. Queries with an array parameter or an optional filter use the
+//! helpers in [`uncached`].
 
 /// The parameters of a query, which may have different types.
 macro_rules! params {
@@ -87,6 +88,7 @@ pub(crate) mod sso;
 pub(crate) mod teams;
 pub(crate) mod tokens;
 pub(crate) mod trust_rules;
+mod uncached;
 pub(crate) mod users;
 pub(crate) mod variables;
 pub(crate) mod volume_moves;
@@ -98,7 +100,6 @@ use std::time::Duration;
 use kit_backoff::Backoff;
 use kit_http::Status;
 use kit_pg::{GenericClient as Db, Migrations, PgError, Pool, Row, Settings, ToSql};
-use tokio_postgres::Statement;
 use tokio_postgres::types::FromSqlOwned;
 
 use crate::error::{Error, Result};
@@ -186,7 +187,7 @@ pub(crate) async fn health(pool: &Pool, is_migrated: bool) -> Status {
 
 /// The IDs of the apps that a listing is limited to. None stands for all apps.
 pub(crate) type AppFilter<'a> = Option<&'a [String]>;
-/// The condition for an [`AppFilter`] in `$1`.
+/// The condition for an [`AppFilter`] in `$1`. A query with it must be [`uncached`].
 const OF_APPS: &str = "($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))";
 
 /// The IDs and stored sizes of a list's objects, from which `request::pages` reads them.
@@ -201,23 +202,16 @@ fn key_and_size<K: FromSqlOwned>(row: &Row) -> Result<(K, i64)> {
 type Params<'a> = &'a [&'a (dyn ToSql + Sync)];
 type Read<T> = fn(&Row) -> Result<T>;
 
-/// PostgreSQL may reuse one plan for all executions of a cached statement. That plan would convert and search an array
-/// parameter for every row, and use no index for an optional filter, so such queries are not cached.
-async fn prepare(db: &impl Db, sql: &str) -> Result<Statement, PgError> {
-    let depends_on_values = ["ANY(", "ALL(", "IS NULL OR"].iter().any(|text| sql.contains(text));
-    Ok(if depends_on_values { db.prepare(sql).await? } else { db.prepare_cached(sql).await? })
-}
-
 async fn query_rows(db: &impl Db, sql: &str, params: Params<'_>) -> Result<Vec<Row>, PgError> {
-    Ok(db.query(&prepare(db, sql).await?, params).await?)
+    Ok(db.query(&db.prepare_cached(sql).await?, params).await?)
 }
 
 async fn optional_row(db: &impl Db, sql: &str, params: Params<'_>) -> Result<Option<Row>, PgError> {
-    Ok(db.query_opt(&prepare(db, sql).await?, params).await?)
+    Ok(db.query_opt(&db.prepare_cached(sql).await?, params).await?)
 }
 
 async fn single_row(db: &impl Db, sql: &str, params: Params<'_>) -> Result<Row, PgError> {
-    Ok(db.query_one(&prepare(db, sql).await?, params).await?)
+    Ok(db.query_one(&db.prepare_cached(sql).await?, params).await?)
 }
 
 async fn all<T>(db: &impl Db, sql: &str, params: Params<'_>, read: Read<T>) -> Result<Vec<T>> {
@@ -243,5 +237,5 @@ async fn exists(db: &impl Db, sql: &str, params: Params<'_>) -> Result<bool> {
 }
 
 async fn execute(db: &impl Db, sql: &str, params: Params<'_>) -> Result<()> {
-    Ok(db.execute(&prepare(db, sql).await?, params).await.map(drop)?)
+    Ok(db.execute(&db.prepare_cached(sql).await?, params).await.map(drop)?)
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::change::Change;
 use super::encryption::columns::PREVIEW_ENV;
-use super::{Db, all, execute, first, rows};
+use super::{Db, execute, first, rows, uncached};
 use crate::error::{Error, Result};
 
 /// Requests that are kept besides those that have or want an app. Strangers can open them.
@@ -89,7 +89,7 @@ async fn select(db: &impl Db, link: &str, number: Option<i64>) -> Result<Vec<Sto
          FROM previews p LEFT JOIN apps a ON a.id = p.app_id \
          LEFT JOIN LATERAL (SELECT id, state, error FROM builds WHERE app_id = p.app_id ORDER BY number DESC LIMIT 1) b ON true \
          WHERE p.link_id = $1::text::uuid AND ($2::bigint IS NULL OR p.number = $2) ORDER BY p.number";
-    all(db, query, params! { link, number, META_PREVIEW_FORK }, from_row).await
+    uncached::all(db, query, params! { link, number, META_PREVIEW_FORK }, from_row).await
 }
 
 /// Stores a request, and deletes the oldest of those that neither have nor want an app.

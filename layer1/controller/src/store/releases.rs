@@ -10,7 +10,7 @@ use super::change::{Change, Op};
 use super::encryption::columns::{RELEASE_ENV, RELEASE_META, RELEASE_PROCESSES};
 use super::{
     AppFilter, Db, Keys, OF_APPS, all, apps, execute, exists, key_and_size, one, optional_row,
-    query_rows, rows, single_row,
+    query_rows, rows, single_row, uncached,
 };
 use crate::error::{Error, Result, optional};
 
@@ -28,7 +28,7 @@ const SERVED: &str = "JOIN (SELECT release_id, served FROM formations \
 pub(crate) async fn keys(db: &impl Db, apps: AppFilter<'_>) -> Result<Keys> {
     let query =
         format!("{SELECT_KEYS} WHERE deleted_at IS NULL AND {OF_APPS} ORDER BY created_at DESC");
-    all(db, &query, &[&apps], key_and_size).await
+    uncached::all(db, &query, &[&apps], key_and_size).await
 }
 
 /// The keys of [`that_served`].
@@ -159,7 +159,7 @@ pub(crate) async fn find_any(db: &impl Db, id: &str) -> Result<Release> {
 pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<String, Release>> {
     let query = format!("{SELECT} WHERE id = ANY($1::text[]::uuid[])");
     let read = |row: &Row| Ok((rows::text(row, "id")?, from_row(row)?));
-    Ok(all(db, &query, &[&ids], read).await?.into_iter().collect())
+    Ok(uncached::all(db, &query, &[&ids], read).await?.into_iter().collect())
 }
 
 /// A release, locked against deletion until the transaction ends: a deletion waits, then checks whether the
@@ -226,7 +226,7 @@ pub(crate) async fn insert(change: &Change<'_>, release: Release, app: &AppId) -
 async fn refuse_deleted(change: &Change<'_>, artifacts: &[String]) -> Result<()> {
     let query = "SELECT id::text AS id FROM artifacts \
          WHERE id = ANY($1::text[]::uuid[]) AND deleted_at IS NOT NULL LIMIT 1";
-    match optional_row(change.tx(), query, &[&artifacts]).await? {
+    match uncached::optional_row(change.tx(), query, &[&artifacts]).await? {
         Some(row) => {
             let text = format!("include {}, which was deleted", rows::text(&row, "id")?);
             Err(Error::field("artifacts", text))

@@ -8,7 +8,7 @@ use kit_pg::Row;
 
 use super::change::{Change, Op};
 use super::encryption::columns::{RELEASE_ENV, RESOURCE_ENV};
-use super::{Db, Params, all, apps, execute, one, releases, rows};
+use super::{Db, Params, all, apps, execute, one, releases, rows, uncached};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS provider_id, external_id, env, \
@@ -47,7 +47,7 @@ pub(crate) async fn list_owned(
            OR id IN (SELECT resource_id FROM app_resources WHERE app_id = ANY($2::text[]::uuid[]))) \
          ORDER BY created_at DESC"
     );
-    all(db, &query, params! { rows::text_of(provider), apps }, owned_from_row).await
+    uncached::all(db, &query, params! { rows::text_of(provider), apps }, owned_from_row).await
 }
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Resource>> {
@@ -238,7 +238,7 @@ pub(crate) async fn app_names(
     let copies = releases::containing(db, password.cloned().as_slice()).await?;
     let provider = rows::text_of(resource.provider.as_ref());
     let values = params! { resource.external_id, provider, META_SYSTEM_APP, copies };
-    all(db, query, values, |row| rows::text(row, "name")).await
+    uncached::all(db, query, values, |row| rows::text(row, "name")).await
 }
 
 pub(crate) async fn is_stored(

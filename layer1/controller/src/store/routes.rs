@@ -12,6 +12,7 @@ use super::change::{Change, Op};
 use super::encryption::columns::ROUTE_SETTINGS;
 use super::{
     Db, all, certificates, execute, one, optional_row, query_rows, rows, scalar, single_row,
+    uncached,
 };
 use crate::error::{Error, Result};
 
@@ -49,7 +50,7 @@ pub(crate) async fn of_apps(db: &impl Db, apps: &[String]) -> Result<Vec<Route>>
         "{SELECT} WHERE deleted_at IS NULL AND parent_ref = ANY($1) ORDER BY routes.created_at DESC"
     );
     let parents: Vec<_> = apps.iter().map(|app| format!("{PARENT}{app}")).collect();
-    all(db, &query, &[&parents], from_row).await
+    uncached::all(db, &query, &[&parents], from_row).await
 }
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
@@ -362,7 +363,7 @@ pub(crate) async fn announce_app(change: &mut Change<'_>, app: &AppId) -> Result
 pub(super) async fn announce_services(change: &mut Change<'_>, services: &[String]) -> Result<()> {
     let query = "UPDATE routes SET updated_at = greatest(clock_timestamp(), updated_at + interval '1 microsecond') \
          WHERE deleted_at IS NULL AND type = 'http' AND service = ANY($1) RETURNING id::text AS id";
-    for row in query_rows(change.tx(), query, &[&services]).await? {
+    for row in uncached::query_rows(change.tx(), query, &[&services]).await? {
         let id: RouteId = rows::parsed(&row, "id")?;
         announce_update(change, &id).await?;
     }

@@ -12,7 +12,7 @@ use super::change::Change;
 use super::encryption::columns::{RUN_COMMAND, RUN_OUTPUT, RUN_REQUEST};
 use super::encryption::keys::ActiveKey;
 use super::schedules::{resolve, time};
-use super::{Db, all, execute, exists, first, one, rows, scalar};
+use super::{Db, all, execute, exists, first, one, rows, scalar, uncached};
 use crate::error::Result;
 
 const COLUMNS: &str = "id::text AS id, schedule_id::text AS schedule_id, command, state, due_at, attempt, retries, \
@@ -111,7 +111,7 @@ pub(crate) async fn list(db: &impl Db, app: &AppId, schedule: Option<&str>) -> R
         "SELECT {COLUMNS} FROM runs WHERE {selected} AND (finished_at IS NULL OR id IN \
            (SELECT id FROM runs WHERE {selected} ORDER BY position DESC LIMIT $3)) ORDER BY position DESC"
     );
-    all(db, &query, params! { app.as_str(), schedule, KEPT }, from_row).await
+    uncached::all(db, &query, params! { app.as_str(), schedule, KEPT }, from_row).await
 }
 
 /// The newest run of each of the app's schedules.

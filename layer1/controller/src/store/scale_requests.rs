@@ -8,7 +8,7 @@ use kit_pg::{Json as Jsonb, Row};
 use rollout::RequestPhase;
 
 use super::change::{Change, Op};
-use super::{Db, all, execute, first, optional_row, query_rows, rows, single_row};
+use super::{Db, all, execute, first, optional_row, query_rows, rows, single_row, uncached};
 use crate::error::Result;
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, release_id::text AS release_id, state, \
@@ -56,7 +56,7 @@ pub(super) async fn pending(
     let read = |row: &Row| {
         Ok(((rows::text(row, "app_id")?, rows::text(row, "release_id")?), pending_from_row(row)?))
     };
-    Ok(super::all(db, &query, &[&releases], read).await?.into_iter().collect())
+    Ok(uncached::all(db, &query, &[&releases], read).await?.into_iter().collect())
 }
 
 fn pending_from_row(row: &Row) -> Result<ScaleRequest> {

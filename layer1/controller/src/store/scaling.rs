@@ -10,7 +10,7 @@ use kit_ids::{AppId, ReleaseId};
 use kit_pg::Row;
 
 use super::change::Change;
-use super::{Db, all, execute, exists, routes, rows};
+use super::{Db, all, execute, exists, routes, rows, uncached};
 use crate::error::Result;
 
 /// The decisions that are kept for each app.
@@ -53,7 +53,7 @@ pub(crate) async fn processes(db: &impl Db, app: Option<&AppId>) -> Result<Vec<P
            LEFT JOIN formations ON formations.app_id = apps.id AND formations.release_id = apps.release_id \
              AND formations.deleted_at IS NULL \
          WHERE apps.deleted_at IS NULL AND ($1::text IS NULL OR policy.app_id = $1::text::uuid) ORDER BY type";
-    let mut found = all(db, query, params! { rows::text_of(app) }, process).await?;
+    let mut found = uncached::all(db, query, params! { rows::text_of(app) }, process).await?;
     let services: Vec<&str> =
         found.iter().flat_map(|it| &it.definition).flat_map(ProcessType::services).collect();
     if services.is_empty() {
@@ -62,7 +62,8 @@ pub(crate) async fn processes(db: &impl Db, app: Option<&AppId>) -> Result<Vec<P
     let query = "SELECT service, bool_or(type <> 'http') AS is_port FROM routes WHERE service = ANY($1) \
          AND deleted_at IS NULL AND NOT shadowed AND redirect_to IS NULL GROUP BY service";
     let read = |row: &Row| Ok((rows::text(row, "service")?, row.try_get::<_, bool>("is_port")?));
-    let routed: BTreeMap<_, _> = all(db, query, &[&services], read).await?.into_iter().collect();
+    let routed: BTreeMap<_, _> =
+        uncached::all(db, query, &[&services], read).await?.into_iter().collect();
     for process in &mut found {
         let services = process.definition.iter().flat_map(ProcessType::services);
         let own: BTreeMap<_, _> = services.filter_map(|name| routed.get_key_value(name)).collect();
@@ -111,7 +112,7 @@ pub(crate) async fn sleeping_for(
     let read = |row: &Row| {
         Ok((rows::parsed(row, "app_id")?, rows::text(row, "type")?, rows::text(row, "service")?))
     };
-    all(db, query, &[&services], read).await
+    uncached::all(db, query, &[&services], read).await
 }
 
 pub(crate) async fn set_policy(

@@ -4,7 +4,7 @@ use kit_ids::AppId;
 use kit_pg::Row;
 
 use super::routes::normal;
-use super::{Db, all, first, rows, scalar, services};
+use super::{Db, all, first, rows, scalar, services, uncached};
 use crate::error::Result;
 
 /// Routes with their apps.
@@ -29,7 +29,7 @@ pub(crate) async fn sites(db: &impl Db, domains: &[String]) -> Result<Vec<Site>>
         "SELECT domain, path, apps.id::text AS app FROM {ROUTES} \
          WHERE {SERVED} AND (domain = ANY($1) OR domain ~ '[^ -~]')"
     );
-    let mut sites = all(db, &query, &[&domains], site_from_row).await?;
+    let mut sites = uncached::all(db, &query, &[&domains], site_from_row).await?;
     sites.retain(|site| domains.contains(&site.domain));
     Ok(sites)
 }

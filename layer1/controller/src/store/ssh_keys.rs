@@ -8,7 +8,7 @@ use super::access::User;
 use super::change::Change;
 use super::encryption::columns::{DEPLOY_KEY, SSH_HOST_KEY};
 use super::encryption::keys::ActiveKey;
-use super::{Db, all, execute, first, rows};
+use super::{Db, execute, first, rows, uncached};
 use crate::error::Result;
 
 const SELECT: &str = "SELECT k.id::text AS id, email, key, fingerprint, comment, k.created_at, last_used_at \
@@ -26,7 +26,7 @@ pub(crate) async fn list(db: &impl Db, user: Option<&str>) -> Result<Vec<SshKey>
     let query = format!(
         "{SELECT} WHERE $1::text IS NULL OR user_id = $1::text::uuid ORDER BY email, k.created_at"
     );
-    all(db, &query, &[&user], from_row).await
+    uncached::all(db, &query, &[&user], from_row).await
 }
 
 /// None if any user has the key already.

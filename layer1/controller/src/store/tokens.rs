@@ -7,7 +7,7 @@ use kit_pg::Row;
 
 use super::change::Change;
 use super::grants::{Filter, columns};
-use super::{Db, all, execute, first, one, rows, scalar};
+use super::{Db, all, execute, first, one, rows, scalar, uncached};
 use crate::error::Result;
 
 const SELECT: &str = "SELECT tokens.id::text AS id, tokens.name, email, is_session, tokens.team, \
@@ -51,7 +51,7 @@ pub(crate) async fn list(
          AND ($6::text IS NULL OR tokens.id = $6::text::uuid) ORDER BY tokens.created_at DESC"
     );
     let values = params! { filter.all, filter.teams, filter.apps, filter.user, own, only };
-    all(db, &query, values, from_row).await
+    uncached::all(db, &query, values, from_row).await
 }
 
 /// The valid tokens that are scoped to the app, and those without an owner that cover it.

@@ -6,7 +6,7 @@ use kit_pg::Row;
 use super::change::Change;
 use super::encryption::columns::{TOTP_PENDING, TOTP_SECRET};
 use super::grants::Filter;
-use super::{Db, all, execute, exists, first, one, rows, scalar};
+use super::{Db, execute, exists, first, one, rows, scalar, uncached};
 use crate::error::Result;
 
 /// How many addresses of successful logins are kept per user.
@@ -44,7 +44,13 @@ pub(crate) struct Origin {
 /// The filter's user, and the users with a grant that it selects.
 pub(crate) async fn list(db: &impl Db, filter: &Filter) -> Result<Vec<Account>> {
     let query = format!("{} ORDER BY email", select_filtered());
-    all(db, &query, params! { filter.all, filter.teams, filter.apps, filter.user }, from_row).await
+    uncached::all(
+        db,
+        &query,
+        params! { filter.all, filter.teams, filter.apps, filter.user },
+        from_row,
+    )
+    .await
 }
 
 /// The one of [`list`] with this email address or ID.
@@ -55,7 +61,7 @@ pub(crate) async fn find(db: &impl Db, filter: &Filter, user: &str) -> Result<Op
     let query = format!("{} AND (email = $5 OR id = $6::text::uuid)", select_filtered());
     let (email, id) = (user.to_ascii_lowercase(), rows::uuid_form(user));
     let values = params! { filter.all, filter.teams, filter.apps, filter.user, email, id };
-    first(db, &query, values, from_row).await
+    uncached::first(db, &query, values, from_row).await
 }
 
 fn select_filtered() -> String {

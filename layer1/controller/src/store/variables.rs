@@ -9,7 +9,7 @@ use kit_pg::Row;
 
 use super::change::Change;
 use super::encryption::columns::{SHARED_VARIABLE, WRITE_ONLY_VALUE};
-use super::{Db, all, execute, query_rows, rows, scalar};
+use super::{Db, all, execute, rows, scalar, uncached};
 use crate::error::Result;
 
 /// Deletes the values that no release names, or only releases that were deleted (`retention::STATEMENTS`).
@@ -59,7 +59,7 @@ pub(crate) async fn values_by_app(
     let query = "SELECT id::text AS id, app_id::text AS app_id, value FROM write_only_values \
          WHERE id = ANY($1::text[]::uuid[])";
     let (ids, mut found) = (Vec::from_iter(ids), BTreeMap::<String, Values>::new());
-    for row in query_rows(db, query, &[&ids]).await? {
+    for row in uncached::query_rows(db, query, &[&ids]).await? {
         let values = found.entry(rows::text(&row, "app_id")?).or_default();
         values.insert(rows::text(&row, "id")?, WRITE_ONLY_VALUE.text(&row)?);
     }
@@ -80,7 +80,7 @@ pub(crate) async fn keep_values(
          SELECT $1::text::uuid, id FROM write_only_values \
          WHERE app_id = $2::text::uuid AND id = ANY($3::text[]::uuid[])";
     let ids = Vec::from_iter(ids);
-    execute(change.tx(), query, params! { release.as_str(), app.as_str(), ids }).await
+    uncached::execute(change.tx(), query, params! { release.as_str(), app.as_str(), ids }).await
 }
 
 /// Serializes the changes of a team's variables and the creation of their uses. An app is locked before it.

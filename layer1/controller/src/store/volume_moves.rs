@@ -7,7 +7,7 @@ use kit_ids::{AppId, HostId, OperationId, VolumeId};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
-use super::{Db, all, execute, exists, first, jobs, one, rows, scalar, volumes};
+use super::{Db, all, execute, exists, first, jobs, one, rows, scalar, uncached, volumes};
 use crate::error::Result;
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, source, target, volumes, step, note, error, \
@@ -104,7 +104,7 @@ pub(crate) async fn insert(
     let values = params! { app.as_str(), apps, from.as_str(), to.as_str(), moved };
     let report = one(change.tx(), &query, values, from_row).await?;
     let query = "UPDATE volumes SET move_target = $2 WHERE id = ANY($1::text[]::uuid[])";
-    execute(change.tx(), query, &[&source_ids(&report), &to.as_str()]).await?;
+    uncached::execute(change.tx(), query, &[&source_ids(&report), &to.as_str()]).await?;
     Ok(report)
 }
 
@@ -153,7 +153,7 @@ pub(crate) async fn lock_volumes(db: &impl Db, report: &VolumeMove) -> Result<Ve
         volumes::COLUMNS
     );
     let ids = [source_ids(report), copy_ids(report)].concat();
-    all(db, &query, &[&ids], volumes::from_row).await
+    uncached::all(db, &query, &[&ids], volumes::from_row).await
 }
 
 /// A table for joins: the sources in `$1` and their copies in `$2`.
@@ -171,7 +171,7 @@ pub(crate) async fn switch(change: &Change<'_>, report: &VolumeMove) -> Result<(
     let (sources, copies) = (source_ids(report), copy_ids(report));
     let query = "UPDATE volumes SET decommissioned_at = now(), kept_until = now() + make_interval(days => $2) \
          WHERE id = ANY($1::text[]::uuid[])";
-    execute(change.tx(), query, &[&sources, &volumes::KEPT_DAYS]).await?;
+    uncached::execute(change.tx(), query, &[&sources, &volumes::KEPT_DAYS]).await?;
     let query = format!(
         "INSERT INTO volumes (id, host_id, type, state, app_id, release_id, job_id, job_type, path, size, name, \
            created_at, updated_at, meta) \
@@ -254,5 +254,5 @@ pub(crate) async fn restore_siblings(
     );
     let origins: Vec<&str> = restored.iter().filter_map(Volume::origin).collect();
     let ids: Vec<&str> = restored.iter().filter_map(|it| Some(it.id.as_ref()?.as_str())).collect();
-    all(change.tx(), &query, &[&app.as_str(), &origins, &ids], volumes::from_row).await
+    uncached::all(change.tx(), &query, &[&app.as_str(), &origins, &ids], volumes::from_row).await
 }

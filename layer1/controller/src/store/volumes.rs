@@ -10,7 +10,7 @@ use kit_pg::{Json as Jsonb, Row};
 use serde::Deserialize;
 
 use super::change::Change;
-use super::{AppFilter, Db, OF_APPS, all, execute, first, one, query_rows, rows, single_row};
+use super::{AppFilter, Db, OF_APPS, all, execute, first, one, rows, single_row, uncached};
 use crate::error::{Error, Result};
 
 pub(crate) use self::shared::shared_of;
@@ -29,7 +29,7 @@ pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Volume
     let query = format!(
         "SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes WHERE {OF_APPS} ORDER BY updated_at DESC"
     );
-    let found = query_rows(db, &query, &[&apps]).await?;
+    let found = uncached::query_rows(db, &query, &[&apps]).await?;
     let volume = |row: &Row| {
         let (used_at, app_deleted) =
             (rows::maybe_time(row, "used_at")?, row.try_get("app_deleted")?);
@@ -129,7 +129,7 @@ pub(crate) async fn persistent(db: &impl Db, app: Option<&AppId>) -> Result<Vec<
            greatest(updated_at, (SELECT updated_at FROM jobs WHERE uuid = volumes.job_id)), \
            volumes.job_id, updated_at"
     );
-    all(db, &query, &[&app.map(AppId::as_str)], from_row).await
+    uncached::all(db, &query, &[&app.map(AppId::as_str)], from_row).await
 }
 
 pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
@@ -231,7 +231,7 @@ pub(crate) async fn orphaned(db: &impl Db, team: Option<&str>) -> Result<Vec<Orp
     let read = |row: &Row| {
         Ok(OrphanedVolume { volume: from_row(row)?, app_name: rows::text(row, "app_name")? })
     };
-    all(db, &query, &[&team], read).await
+    uncached::all(db, &query, &[&team], read).await
 }
 
 /// Gives an app this kept volume, and those that were removed with it under the same name.
@@ -261,7 +261,7 @@ pub(crate) async fn of_types(
          WHERE app_id = $1::text::uuid AND job_type = ANY($2) AND NOT delete_on_stop \
            AND decommissioned_at IS NULL AND state <> 'destroyed' \
          GROUP BY job_type, path ORDER BY job_type, path";
-    all(db, query, &[&app.as_str(), &types], |row| {
+    uncached::all(db, query, &[&app.as_str(), &types], |row| {
         Ok((row.try_get(0)?, row.try_get(1)?, row.try_get(2)?))
     })
     .await

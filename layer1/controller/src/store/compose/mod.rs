@@ -11,7 +11,7 @@ use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
 
 use super::change::Change;
-use super::{Db, all, execute, exists, first, rows};
+use super::{Db, all, execute, exists, first, rows, uncached};
 use crate::error::Result;
 use crate::store::encryption::columns::{COMPOSE_SETTINGS, COMPOSE_STATE, COMPOSE_TARGET};
 
@@ -107,7 +107,8 @@ pub(crate) async fn names(db: &impl Db, grants: &[access::Grant]) -> Result<Vec<
     let (is_cluster, teams, apps) = super::access::scopes(grants);
     let query = "SELECT name FROM groups JOIN compose_projects ON group_id = id WHERE $1 OR team = ANY($2) \
          OR id IN (SELECT group_id FROM compose_services WHERE app_id = ANY($3::text[]::uuid[])) ORDER BY name";
-    all(db, query, params! { is_cluster, teams, apps }, |row| rows::text(row, "name")).await
+    uncached::all(db, query, params! { is_cluster, teams, apps }, |row| rows::text(row, "name"))
+        .await
 }
 
 /// The services whose apps are still in the group. `with_definitions` also reads `built` and `deployed`, which can be large.
@@ -193,7 +194,8 @@ pub(crate) async fn taken_ports(db: &impl Db, except: &[AppId]) -> Result<BTreeS
     let query = "SELECT port::int4 AS port FROM routes \
          WHERE deleted_at IS NULL AND type <> 'http' AND parent_ref <> ALL($1)";
     let parents = Vec::from_iter(except.iter().map(super::routes::parent));
-    let ports = all(db, query, &[&parents], |row| Ok(row.try_get::<_, i32>("port")?)).await?;
+    let ports =
+        uncached::all(db, query, &[&parents], |row| Ok(row.try_get::<_, i32>("port")?)).await?;
     Ok(ports.into_iter().filter_map(|port| u16::try_from(port).ok()).collect())
 }
 

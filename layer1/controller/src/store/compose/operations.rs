@@ -12,7 +12,7 @@ use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::delegation::Principal;
 use crate::store::encryption::columns::COMPOSE_REQUEST;
-use crate::store::{Db, all, execute, first, one, rows};
+use crate::store::{Db, execute, first, one, rows, uncached};
 
 /// How many of a project's operations are kept.
 const KEPT: i64 = 20;
@@ -165,7 +165,7 @@ pub(crate) async fn delays(
     let read = |row: &Row| {
         Ok((row.try_get("id")?, rows::text(row, "object_id")?, rows::text(row, "reason")?))
     };
-    all(db, query, params! { deployments, after }, read).await
+    uncached::all(db, query, params! { deployments, after }, read).await
 }
 
 /// Returns false if the operation has finished.

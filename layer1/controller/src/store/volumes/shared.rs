@@ -7,7 +7,7 @@ use kit_pg::Json as Jsonb;
 use super::{COLUMNS, from_row};
 use crate::error::Result;
 use crate::store::change::Change;
-use crate::store::{Db, all, execute, exists, first, releases, rows};
+use crate::store::{Db, all, execute, exists, first, releases, rows, uncached};
 
 /// The volumes that jobs can get.
 const LIVE: &str = "NOT delete_on_stop AND decommissioned_at IS NULL AND state <> 'destroyed'";
@@ -19,7 +19,7 @@ pub(crate) async fn shared_of(db: &impl Db, owners: &[AppId]) -> Result<Vec<Volu
          ORDER BY created_at, id"
     );
     let owners: Vec<&str> = owners.iter().map(AppId::as_str).collect();
-    all(db, &query, &[&owners], from_row).await
+    uncached::all(db, &query, &[&owners], from_row).await
 }
 
 /// The app's volumes that belong to one job each.
@@ -65,7 +65,7 @@ pub(crate) async fn release_paths(
              AND (name = '' OR own.id::text = ANY($2)))"
     );
     let ids: Vec<&str> = restored.iter().filter_map(|it| Some(it.id.as_ref()?.as_str())).collect();
-    execute(change.tx(), &query, &[&app.as_str(), &ids]).await
+    uncached::execute(change.tx(), &query, &[&app.as_str(), &ids]).await
 }
 
 /// Records that the host has created a volume. `None` if it was abandoned or removed meanwhile.
