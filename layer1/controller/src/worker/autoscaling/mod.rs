@@ -51,7 +51,9 @@ struct Memory {
 impl Autoscaler {
     pub(super) async fn run(mut self, tasks: Tasks) {
         loop {
-            match self.load().await {
+            let loaded = self.load().await;
+            crate::state::rounds::record(&self.rounds, "scale apps", &loaded);
+            match loaded {
                 Ok(processes) if processes.is_empty() => self.events.woken().await,
                 Ok(_) => self.run_policies(&tasks.child("policies")).await,
                 Err(error) => tracing::debug!(?error, "cannot read the scaling policies, retrying"),
