@@ -6,8 +6,7 @@ import { mkdirSync } from "node:fs";
 import { Tester } from "./harness.js";
 
 /** Later steps use the apps and the data of earlier ones. */
-const STEPS = ["pages", "data", "admin", "cron", "forges", "crawl", "hostile"];
-if (process.env.LONG) STEPS.push("image", "templates", "many", "outage");
+const STEPS = ["pages", "data", "admin", "cron", "forges", "crawl", "hostile", "image", "templates", "many", "outage"];
 
 const tester = await Tester.launch();
 try {

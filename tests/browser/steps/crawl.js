@@ -13,9 +13,7 @@ const MAX_TRANSFER = 150_000;
 /** The platform's own names for things, which users should not need to learn. */
 const INTERNAL_WORD = /.{0,40}\b(slug|blobstore|artifact|formation|discoverd|voter).{0,40}/i;
 /** Pages that differ only in an ID or a query's values are of one kind. */
-const PAGES_PER_KIND = process.env.LONG ? 3 : 2;
-/** The short form audits the accessibility and layout of only every third kind. */
-const AUDIT_INTERVAL = 3;
+const PAGES_PER_KIND = Number(process.env.PAGES_PER_KIND ?? 2);
 
 /**
  * Calls `check` on each page, with its HTML and whether it is the first of its kind.
@@ -100,7 +98,6 @@ export default async function (tester, page) {
       const [timing] = /** @type {PerformanceNavigationTiming[]} */ (performance.getEntriesByType("navigation"));
       return timing.responseStart - timing.requestStart;
     }));
-    if (!process.env.LONG && times.length % AUDIT_INTERVAL !== 1) return;
     tester.problems.push(...(await allFindings(page)).map((finding) => `${path}: ${finding}`));
   });
   times.sort((a, b) => a - b);

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 use kit_oci::Digest;
 use serde_json::json;
 
@@ -57,7 +57,7 @@ pub(crate) async fn wait_for_page(platform: &Platform, app: &str) -> anyhow::Res
 
 #[test]
 fn image_archives_are_deployed_and_exported() {
-    on_shared_platform(async |platform| {
+    on_platform("archives1", async |platform| {
         let (first, second) =
             (platform.home().join("boxed.tar"), platform.home().join("again.tar"));
         save_image(&first)?;

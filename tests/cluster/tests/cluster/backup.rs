@@ -1,4 +1,4 @@
-//! A backup of a platform in use, restored on `RESTORE_HOSTS` empty hosts and then updated from the last one.
+//! Backups of a platform in use, restored on empty hosts.
 
 mod accounts;
 mod automation;
@@ -12,7 +12,8 @@ use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    History, Node, Platform, on_bare_host, on_platform, on_prepared_cluster, until,
+    History, Node, Platform, on_bare_host, on_platform, on_prepared_cluster, on_restored_cluster,
+    until,
 };
 
 use crate::archives::{save_image, wait_for_page};
@@ -134,12 +135,34 @@ fn refuses_full_disk(platform: &Platform) -> anyhow::Result<()> {
 }
 
 #[test]
+fn a_backup_restores_an_app_with_its_databases_and_volume() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = &dir.path().join("backup.tar").to_string_lossy().into_owned();
+    let (settings, mut sums) = (dir.path().join("flynnrc"), Vec::new());
+    on_platform("saved", async |platform| {
+        create_image_app(&platform).await?;
+        sums = checksums(&platform, &[&platform.node])?;
+        ensure!(sums.len() == 4 && sums[0].starts_with("50000|"), "{sums:?}");
+        std::fs::copy(platform.home().join("flynnrc"), &settings)?;
+        platform.flynn(&["cluster", "backup", "-f", file]).map(drop)
+    });
+    on_restored_cluster("loaded", 1, file, async |cluster| {
+        let platform = &cluster.platform;
+        // The key and the pin are unchanged.
+        std::fs::copy(&settings, platform.home().join("flynnrc"))?;
+        wait_for_page(platform, APP).await?;
+        let found = checksums(platform, &[&platform.node])?;
+        ensure!(found == sums, "{found:?} is not {sums:?}");
+        Ok(())
+    });
+}
+
+/// A platform with a migrated domain is restored on three hosts as a held copy, and updated from the last host.
+#[test]
 fn backup_restores_on_empty_hosts() {
     let dir = tempfile::tempdir().unwrap();
     let (file, settings) = (dir.path().join("backup.tar"), dir.path().join("flynnrc"));
     let (user_home, mut saved) = (dir.path().join("user"), None);
-    // `script/soak restore` migrates the domain before the backup, so that it is restored and updated too.
-    let (migrates_first, mut old_bootstrap) = (std::env::var_os("MIGRATE_FIRST").is_some(), None);
     let mut has_schedule = false;
     on_platform("original", async |platform| {
         create_image_app(&platform).await?;
@@ -151,10 +174,7 @@ fn backup_restores_on_empty_hosts() {
         configure_git(&platform)?;
         let site = Example::new(&platform, SITE)?;
         site.git(&platform, &["push", "flynn", "main"])?;
-        if migrates_first {
-            domain::migrate(&platform, &site, &user_home).await?;
-            old_bootstrap = Some(platform.bootstrap_output.clone());
-        }
+        domain::migrate(&platform, &site, &user_home).await?;
         let commit = site.git(&platform, &["rev-parse", "HEAD"])?;
         if let Some(s3) = &s3 {
             schedule::check(&platform, s3).await?;
@@ -179,20 +199,16 @@ fn backup_restores_on_empty_hosts() {
         let stored = std::fs::read_dir(&directory)?.next().context("no backup")??;
         ensure!(!stored.file_name().to_string_lossy().contains("incomplete"), "{stored:?}");
         std::fs::rename(stored.path(), &file)?;
-        saved = Some((sums, commit, history, begun));
+        saved = Some((sums, commit, history, begun, platform.bootstrap_output.clone()));
         std::fs::copy(platform.home().join("flynnrc"), &settings)?;
-        if !migrates_first {
-            domain::migrate(&platform, &site, &user_home).await?;
-        }
         Ok(())
     });
-    let (sums, commit, history, begun) = saved.unwrap();
+    let (sums, commit, history, begun, old_bootstrap) = saved.unwrap();
     on_bare_host("damaged", async |node| rejects_corrupt_backup(&node, &file));
-    let hosts = std::env::var("RESTORE_HOSTS").map_or(1, |count| count.parse().unwrap());
     let options = ["--from-backup", &file.to_string_lossy(), "--hold"].map(str::to_owned);
     on_prepared_cluster(
         "restored",
-        hosts,
+        3,
         async || Ok(((), options.into())),
         async |cluster, ()| {
             let platform = &cluster.platform;
@@ -213,9 +229,7 @@ fn backup_restores_on_empty_hosts() {
             let meta = platform.flynn(&["-a", "controller", "meta"])?;
             ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
             configure_git(platform)?;
-            if let Some(output) = &old_bootstrap {
-                domain::add_old_cluster(platform, output)?;
-            }
+            domain::add_old_cluster(platform, &old_bootstrap)?;
             let site = Example::clone_app(platform, SITE)?;
             site.until_page(platform, "This page is a file.").await?;
             ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
@@ -229,9 +243,7 @@ fn backup_restores_on_empty_hosts() {
             site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
             site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
             platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;
-            if migrates_first {
-                domain::responds(platform)?;
-            }
+            domain::responds(platform)?;
             automation::check(platform, &user_home).await?;
             accounts::check(platform, &user_home).await
         },

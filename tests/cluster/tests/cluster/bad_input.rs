@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::on_locked_platform;
+use cluster_tests::on_platform;
 use discoverd_api::{Client, Servers};
 
 use self::harm::Snapshot;
@@ -234,7 +234,7 @@ async fn addr_of(
 
 #[test]
 fn apis_reject_bad_input() {
-    on_locked_platform(async |platform| {
+    on_platform("badinput1", async |platform| {
         let key = STANDARD.encode(format!(":{}", platform.key()?));
         let registry = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
         let before = Snapshot::capture(&platform).await?;

@@ -10,7 +10,17 @@ use harness::hosts::Hosts;
 const RUNNER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../browser/run.js");
 
 #[test]
+fn an_app_is_created_and_changed_in_a_browser() {
+    run_steps(&["pages"]);
+}
+
+#[test]
 fn the_dashboard_works_in_a_browser() {
+    run_steps(&[]);
+}
+
+/// Runs these steps, or all if there are none.
+fn run_steps(steps: &[&str]) {
     on_platform("browsed", async |platform| {
         let modules = std::env::var_os("FLYNN_TEST_NODE_MODULES");
         let modules = modules.context("set FLYNN_TEST_NODE_MODULES=$(script/test-browser)")?;
@@ -20,7 +30,8 @@ fn the_dashboard_works_in_a_browser() {
         let (host, neighbour) = (&platform.node.host, Hosts::in_sandbox()?.add("registry")?);
         let mut node = Command::new("nsenter");
         node.arg(format!("--target={}", neighbour.init_pid()))
-            .args(["--net", "--", "node", RUNNER]);
+            .args(["--net", "--", "node", RUNNER])
+            .args(steps);
         node.env("NODE_PATH", modules).env("SETUP_URL", link);
         node.env("FLYNN_HOST_IP", host.ip.to_string());
         node.env("FLYNN_HOST_PID", host.init_pid().to_string());

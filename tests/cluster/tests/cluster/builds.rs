@@ -4,7 +4,7 @@ use std::fs::{File, write};
 use std::process::Child;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, binaries, on_locked_platform, until};
+use cluster_tests::{DOMAIN, Platform, binaries, on_platform, until};
 
 use crate::images::{Docker, archive};
 use crate::second_developer::Developer;
@@ -19,7 +19,7 @@ const SSH_ROUTE_PORT: u16 = 3492;
 
 #[test]
 fn ssh_pushes_and_unattended_builds_deploy() {
-    on_locked_platform(async |platform| {
+    on_platform("builds1", async |platform| {
         admin(&platform, &format!("team create {TEAM}"))?;
         for app in [APP, SOURCE] {
             platform.flynn(&["create", "--remote", "", "--team", TEAM, app])?;
@@ -35,7 +35,6 @@ fn ssh_pushes_and_unattended_builds_deploy() {
         // gitreceive has been replaced since the client learned the host key.
         let listed = async || developer.run(&format!("git ls-remote {}", ssh_url())).is_ok();
         until("the SSH server has the same key", listed).await?;
-        // Other tests of this platform expect that no system job exits.
         let is_alone = async || {
             let jobs = platform.node.client.active_jobs().await.unwrap_or_default().into_values();
             let name = controller_api::META_APP_NAME;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use acme::test_server::TestAuthority;
 use anyhow::ensure;
-use cluster_tests::{Platform, on_locked_platform, until};
+use cluster_tests::{Platform, on_platform, until};
 use kit_http::{Client, Request, Resolve, Resolved};
 use kit_tasks::Tasks;
 use serde_json::json;
@@ -16,7 +16,7 @@ const SITE: &str = "shop.test";
 
 #[test]
 fn route_add_issues_a_certificate() {
-    on_locked_platform(async |platform| {
+    on_platform("certific1", async |platform| {
         let tasks = Tasks::root("authority");
         let ip = platform.node.host.ip;
         let authority = TestAuthority::start_at(&tasks, SocketAddr::new(ip.into(), 0)).await;
@@ -25,7 +25,6 @@ fn route_add_issues_a_certificate() {
         let directory = format!("ACME_DIRECTORY={}", authority.directory());
         platform.flynn(&["-a", "controller", "env", "set", &directory])?;
         let page = certified_page(&platform, &authority, https).await;
-        // The setting can stay: other tests use domains under localhost, for which no certificates are requested.
         tasks.stop();
         page
     });

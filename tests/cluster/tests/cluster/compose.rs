@@ -1,7 +1,7 @@
 //! A compose project on a real platform: builds, short names, a shared volume, files, ports and a managed database.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 
 use crate::examples::{Example, configure_git};
 use crate::images::{Docker, archive};
@@ -47,7 +47,7 @@ const OTHER: &str = "services: {side_car: {build: ., command: ping, environment:
 
 #[test]
 fn compose_project_runs_changes_and_rolls_back() {
-    on_shared_platform(async |platform| {
+    on_platform("compose1", async |platform| {
         configure_git(&platform)?;
         let dir = Example::with_app_name(&platform, "dockerfile", "composed")?;
         let write = |name: &str, text: &str| std::fs::write(dir.dir().join(name), text);

@@ -1,7 +1,7 @@
 //! Point-in-time restore, fork and credential rotation of an app's database.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Platform, on_locked_platform, until};
+use cluster_tests::{Platform, on_platform, until};
 
 pub(crate) async fn wait_for_restore_drill(platform: &Platform) -> anyhow::Result<()> {
     let status = || platform.flynn(&["pg", "backups"]);
@@ -13,7 +13,7 @@ pub(crate) async fn wait_for_restore_drill(platform: &Platform) -> anyhow::Resul
 
 #[test]
 fn databases_are_restored_and_forked() {
-    on_locked_platform(async |platform| {
+    on_platform("database1", async |platform| {
         let flynn = |line: &str| platform.flynn(&line.split(' ').collect::<Vec<_>>());
         platform.app("ledger", &serde_json::json!({"clock": {"args": ["/bin/test-apps"]}})).await?;
         flynn("-a ledger resource add postgres")?;

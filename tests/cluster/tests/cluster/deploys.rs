@@ -29,11 +29,19 @@ const FAILURES: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn deploys_drop_nothing_and_report_failures() {
+fn deploys_drop_nothing() {
     on_default_platform("deploys", async |platform| {
         start_app(&platform).await?;
         deploys_have_no_downtime(&platform).await?;
-        roll_back_and_delete_release(&platform).await?;
+        roll_back_and_delete_release(&platform).await
+    });
+}
+
+#[test]
+fn deploys_report_failures_and_survive_a_killed_worker() {
+    on_default_platform("faildeploy", async |platform| {
+        start_app(&platform).await?;
+        set_strategy(&platform, STRATEGIES[0])?;
         failed_deploys_report_the_cause(&platform).await?;
         scaling_during_a_deploy_is_kept(&platform).await?;
         platform.flynn(&["-a", APP, "check", "unset", "web"])?;
@@ -93,8 +101,7 @@ async fn wait_until_replaced(platform: &Platform, release: &str) -> anyhow::Resu
 }
 
 async fn deploys_have_no_downtime(platform: &Platform) -> anyhow::Result<()> {
-    let deploys = std::env::var("DEPLOYS").ok().and_then(|text| text.parse().ok());
-    let deploys = deploys.unwrap_or(DEPLOYS);
+    let deploys: usize = std::env::var("DEPLOYS").map_or(Ok(DEPLOYS), |text| text.parse())?;
     let traffic = Traffic::start(&format!("{APP}.{DOMAIN}"));
     traffic.settled().await;
     for number in 0..deploys {
@@ -204,9 +211,7 @@ async fn a_killed_worker_is_replaced(platform: &Platform) -> anyhow::Result<()> 
 }
 
 async fn the_platform_deploys_itself(platform: &Platform) -> anyhow::Result<()> {
-    // The test of updates deploys all of them, so the short form deploys only the app that runs the deployment.
-    let is_long = std::env::var_os("DEPLOYS").is_some();
-    for app in SYSTEM_APPS.into_iter().filter(|app| is_long || *app == "controller") {
+    for app in SYSTEM_APPS {
         platform
             .flynn(&["-a", app, "env", "set", "ROUND=1"])
             .with_context(|| format!("deploying {app}"))?;

@@ -2,7 +2,7 @@
 //! reaches a public registry, so everything is made from scratch with one static program.
 
 use anyhow::ensure;
-use cluster_tests::{on_host, on_shared_platform};
+use cluster_tests::{on_host, on_platform};
 use host_api::Profile;
 
 use crate::examples::{Example, configure_git};
@@ -32,7 +32,7 @@ const TOKEN: &str = "s3cret-value";
 
 #[test]
 fn dockerfile_push_deploys() {
-    on_shared_platform(async |platform| {
+    on_platform("dockerfi1", async |platform| {
         configure_git(&platform)?;
         let example = Example::new(&platform, "dockerfile")?;
         let program = cluster_tests::binaries()?.join("test-apps");
@@ -101,7 +101,7 @@ FROM base
 /// What buildah lacks is translated, and an image without a server or a shell runs its worker.
 #[test]
 fn buildkit_features_and_workers_deploy() {
-    on_shared_platform(async |platform| {
+    on_platform("dockerfi2", async |platform| {
         configure_git(&platform)?;
         let example = Example::with_app_name(&platform, "dockerfile", "buildkit")?;
         let program = std::fs::read(cluster_tests::binaries()?.join("test-apps"))?;

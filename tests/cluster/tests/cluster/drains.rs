@@ -9,7 +9,7 @@ mod receivers;
 use std::io::Write as _;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, on_platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, on_platform, until};
 use serde_json::{Value, json};
 
 use self::receivers::Receivers;
@@ -19,7 +19,7 @@ const RECEIVER: &str = "log-store";
 
 #[test]
 fn a_drain_delivers_output_and_events_to_another_app() {
-    on_shared_platform(async |platform| {
+    on_platform("drains1", async |platform| {
         let port = json!({"port": 8080, "proto": "tcp", "service": {
             "name": "log-store-web", "create": true, "check": {"type": "tcp"}}});
         let web = json!({"args": ["/bin/test-apps", "print-bodies"], "ports": [port]});
@@ -64,9 +64,6 @@ fn logs_and_metrics_reach_real_servers() {
         faults::no_line_is_lost_over_https(&mut platform, &receivers).await?;
         prometheus::scrapes_the_controller(&platform, &receivers).await?;
         // An all-clear takes five minutes.
-        if std::env::var_os("LONG").is_some() {
-            alerts::a_crash_loop_is_reported_once(&platform, &receivers).await?;
-        }
-        Ok(())
+        alerts::a_crash_loop_is_reported_once(&platform, &receivers).await
     });
 }

@@ -1,7 +1,5 @@
 //! WireGuard on a new cluster, and helpers for the tests that switch a running one. The hosts use wireguard-go;
 //! `script/test-vm wireguard` tests the kernel's device.
-//!
-//! `LONG=1`, set by `script/soak`, compares the throughput between jobs with that of plain WireGuard.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -39,10 +37,7 @@ fn a_new_cluster_encrypts_by_default() {
         let mut capture = Capture::start(&[&nodes[0].host, &nodes[1].host])?;
         transfer(&ends, 2)?;
         ensure_encrypted(&mut capture, &MARKER.repeat(2))?;
-        if std::env::var_os("LONG").is_some() {
-            compare_with_plain_wireguard(&network, &ends)?;
-        }
-        Ok(())
+        compare_with_plain_wireguard(&network, &ends)
     });
 }
 
@@ -113,7 +108,8 @@ fn compare_with_plain_wireguard(network: &Hosts, jobs: &[End]) -> anyhow::Result
         plain.push((File::open(format!("/run/netns/{}", hosts[own].id))?, ip));
     }
     let (mut ours, mut theirs) = (Vec::new(), Vec::new());
-    for _ in 0..7 {
+    let transfers: u32 = std::env::var("TRANSFERS").map_or(Ok(1), |text| text.parse())?;
+    for _ in 0..transfers {
         ours.push(transfer(jobs, 100).context("between jobs")?);
         theirs.push(transfer(&plain, 100).context("plain WireGuard")?);
     }

@@ -1,8 +1,4 @@
 //! Redis, MySQL and MongoDB under their example apps: daily use on one host, then faults on three hosts.
-//!
-//! `LONG=1` adds the three hosts, which are restored from the backup of the one. `ENGINES=redis,mysql`
-//! selects engines. `FAULTS=short` skips the single host, and `FAULTS=long` also adds the faults of `script/soak`.
-//! `ENCRYPTED=1` instead captures the replication between three hosts with WireGuard.
 
 mod commands;
 mod drill;
@@ -14,8 +10,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    Cluster, DOMAIN, Node, Platform, on_cluster, on_platform_with_disk, on_restored_cluster,
-    on_wireguard_cluster, until,
+    Cluster, DOMAIN, Node, Platform, on_cluster, on_platform, on_platform_with_disk,
+    on_restored_cluster, on_wireguard_cluster, until,
 };
 
 use crate::encryption::{capture, ensure_encrypted};
@@ -61,24 +57,7 @@ static ENGINES: [Engine; 3] = [
 
 #[test]
 fn database_engines_keep_their_data() {
-    let selected = std::env::var("ENGINES").unwrap_or_default();
-    let is_selected =
-        |engine: &&Engine| selected.is_empty() || selected.split(',').any(|it| it == engine.name);
-    let engines: &[&'static Engine] = &ENGINES.iter().filter(is_selected).collect::<Vec<_>>();
-    assert!(!engines.is_empty(), "unknown ENGINES={selected}");
-    if std::env::var_os("ENCRYPTED").is_some() {
-        return on_wireguard_cluster("engines", 3, async |cluster| {
-            replication_is_encrypted(&cluster, engines).await
-        });
-    }
-    if let Ok(form) = std::env::var("FAULTS") {
-        return on_cluster("engines", 3, async |mut cluster| {
-            push(&cluster.platform, engines).await?;
-            faults::run(&mut cluster, engines, form == "long").await
-        });
-    }
-    let directory = tempfile::tempdir().unwrap();
-    let backup = &directory.path().join("backup.tar").to_string_lossy().into_owned();
+    let engines: &[&'static Engine] = &ENGINES.each_ref();
     let items = ["pushed", "deployed", "restarted", "updated"];
     on_platform_with_disk("engines", async |mut platform| {
         push(&platform, engines).await?;
@@ -95,33 +74,66 @@ fn database_engines_keep_their_data() {
         };
         check(&platform, 2).context("after a power cut")?;
         note("the data survived a power cut");
-        if std::env::var_os("LONG").is_none() {
-            return Ok(());
-        }
 
         replace_servers(&platform, engines).await?;
         check(&platform, 3).context("after an update")?;
         note("the data survived an update");
 
-        drill::run(&platform, engines).await?;
-        note("the drill loaded all dumps");
+        drill::run(&platform, engines).await
+    });
+}
 
+#[test]
+fn database_engines_are_restored_on_three_hosts_and_fail_over() {
+    let engines: &[&'static Engine] = &ENGINES.each_ref();
+    let directory = tempfile::tempdir().unwrap();
+    let backup = &directory.path().join("backup.tar").to_string_lossy().into_owned();
+    on_platform("enginesb", async |platform| {
+        push(&platform, engines).await?;
+        in_parallel(engines, async |engine| add_item(&platform, engine.app, "saved").await)?;
         platform.flynn(&["cluster", "backup", "-f", backup])?;
         for engine in engines {
             until_resource_shows(&platform, engine, " ago").await?;
         }
         Ok(())
     });
-    if std::env::var_os("LONG").is_none() {
-        return;
-    }
     on_restored_cluster("enginesr", 3, backup, async |mut cluster| {
         in_parallel(engines, async |engine| {
-            until_items(&cluster.platform, engine.app, &items).await
+            until_items(&cluster.platform, engine.app, &["saved"]).await
         })
         .context("after a cluster restore")?;
         note("the data survived a cluster restore");
-        faults::run(&mut cluster, engines, false).await
+        faults::hosts_lose_power(&mut cluster, engines).await
+    });
+}
+
+#[test]
+fn redis_survives_faults_of_each_server() {
+    survives_faults_of_each_server("redis");
+}
+
+#[test]
+fn mysql_survives_faults_of_each_server() {
+    survives_faults_of_each_server("mysql");
+}
+
+#[test]
+fn mongodb_survives_faults_of_each_server() {
+    survives_faults_of_each_server("mongodb");
+}
+
+fn survives_faults_of_each_server(name: &str) {
+    let engine = ENGINES.iter().find(|engine| engine.name == name).unwrap();
+    on_cluster("engines", 3, async |cluster| {
+        push(&cluster.platform, &[engine]).await?;
+        faults::each_server_fails(&cluster, engine).await
+    });
+}
+
+#[test]
+fn replication_of_database_engines_is_encrypted() {
+    on_wireguard_cluster("engines", 3, async |cluster| {
+        replication_is_encrypted(&cluster, &ENGINES.each_ref()).await
     });
 }
 

@@ -20,25 +20,33 @@ const MEMBERS: [u16; 3] = [1, 2, 3];
 /// Longer than a registration lives without heartbeats.
 const OUTAGE: Duration = Duration::from_secs(12);
 
-/// One host by default. With `LONG=1`, three hosts, restarts during the outage, and the commands of an operator.
+/// The directory of etcd's programs. Reports a skipped test if there is none.
+fn programs() -> Option<PathBuf> {
+    let root = std::env::var_os("FLYNN_TEST_ETCD_ROOT").filter(|root| !root.is_empty());
+    if root.is_none() {
+        // Written past the test harness, which captures `eprintln!`.
+        let line =
+            "\nskipped: FLYNN_TEST_ETCD_ROOT is not set; script/test-package prints its value\n";
+        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
+    }
+    root.map(|root| PathBuf::from(root).join("usr/bin"))
+}
+
 #[test]
 fn the_platform_keeps_serving_while_etcd_fails() {
-    let Some(root) = std::env::var_os("FLYNN_TEST_ETCD_ROOT").filter(|root| !root.is_empty())
-    else {
-        return eprintln!(
-            "skipped: FLYNN_TEST_ETCD_ROOT is not set; script/test-package prints its value"
-        );
-    };
-    let programs = PathBuf::from(root).join("usr/bin");
-    if !is_long() {
-        return on_bare_host("onetcd", async |node| {
-            let (mut etcd, flags) = Etcd::start(programs).await?;
-            node.import_platform()?;
-            let flags: Vec<_> = flags.iter().map(String::as_str).collect();
-            let platform = Platform::bootstrap_with(node, &flags).await?;
-            outages(&platform, &[], &mut etcd).await.with_context(|| describe(&platform.node))
-        });
-    }
+    let Some(programs) = programs() else { return };
+    on_bare_host("onetcd", async |node| {
+        let (mut etcd, flags) = Etcd::start(programs).await?;
+        node.import_platform()?;
+        let flags: Vec<_> = flags.iter().map(String::as_str).collect();
+        let platform = Platform::bootstrap_with(node, &flags).await?;
+        outages(&platform, &[], &mut etcd).await.with_context(|| describe(&platform.node))
+    });
+}
+
+#[test]
+fn three_hosts_survive_an_outage_and_a_rebuild_of_etcd() {
+    let Some(programs) = programs() else { return };
     let start = async move || Etcd::start(programs).await;
     on_prepared_cluster("onetcd", 3, start, async |mut cluster, mut etcd| {
         let result = async {
@@ -49,7 +57,9 @@ fn the_platform_keeps_serving_while_etcd_fails() {
     });
 }
 
+/// On several hosts, discoverd also restarts during the outage, and the app is deployed afterwards.
 async fn outages(platform: &Platform, others: &[Node], etcd: &mut Etcd) -> anyhow::Result<()> {
+    let is_cluster = !others.is_empty();
     let (first, nodes) = (&platform.node, [&platform.node].into_iter().chain(others));
     let port =
         json!({"port": 8080, "proto": "tcp", "service": {"name": "stored-web", "create": true}});
@@ -85,15 +95,15 @@ async fn outages(platform: &Platform, others: &[Node], etcd: &mut Etcd) -> anyho
     let has_leader = |node: &Node| node.get("http://127.0.0.1:1111/raft/leader").is_ok();
     for node in nodes.clone() {
         until("discoverd has no leader", async || !has_leader(node)).await?;
-        if is_long() {
+        if is_cluster {
             restart_discoverd(node).await?;
         }
     }
-    if is_long() {
+    if is_cluster {
         until_doctor_reports(first, "store-unavailable").await?;
     }
-    // A long outage also outlasts the time after which a host counts as lost.
-    tokio::time::sleep_until(killed + if is_long() { 5 * OUTAGE } else { OUTAGE }).await;
+    // On several hosts, the outage also outlasts the time after which a host counts as lost.
+    tokio::time::sleep_until(killed + if is_cluster { 5 * OUTAGE } else { OUTAGE }).await;
     for node in nodes.clone() {
         until("both jobs still resolve", async || {
             resolve(node).await.is_ok_and(|count| count == 2)
@@ -106,7 +116,7 @@ async fn outages(platform: &Platform, others: &[Node], etcd: &mut Etcd) -> anyho
         until("discoverd has a leader", async || has_leader(node)).await?;
     }
     ensure!(jobs(first)? == before, "the outage has changed the app's instances");
-    if is_long() {
+    if is_cluster {
         platform.flynn(&["-a", APP, "env", "set", "ETCD=back"])?;
         let after = jobs(first)?;
         ensure!(after.len() == 2 && after.iter().all(|job| !before.contains(job)), "{after:?}");
@@ -119,10 +129,6 @@ async fn outages(platform: &Platform, others: &[Node], etcd: &mut Etcd) -> anyho
         .await?;
     }
     finish(loads)
-}
-
-fn is_long() -> bool {
-    std::env::var_os("LONG").is_some()
 }
 
 async fn restart_discoverd(node: &Node) -> anyhow::Result<()> {

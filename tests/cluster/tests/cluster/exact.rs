@@ -1,5 +1,5 @@
 //! What is deployed, stored and restored is exact: an app with awkward files and databases is compared by checksum after
-//! a power cut, and after a restore of its scheduled backup on an empty host. `LONG=1` adds an export and its import.
+//! a power cut, after an export and import, and after a restore of its scheduled backup on an empty host.
 
 mod awkward;
 mod django;
@@ -45,10 +45,7 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
         let before = read(&platform, APP).await?;
         ensure!(before.contains("\n10005\n"), "the volume lacks files: {before}");
         let export = platform.home().join("export.tar").to_string_lossy().into_owned();
-        let is_long = std::env::var_os("LONG").is_some();
-        if is_long {
-            flynn(&["export", "--file", &export])?;
-        }
+        flynn(&["export", "--file", &export])?;
 
         platform.node.power_cut().await?;
         let after = read(&platform, APP).await?;
@@ -58,10 +55,8 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
         let s3 = S3Server::start(store.command(&program), store.ip.into(), "backups").await;
         back_up(&platform, &s3, &identity)?;
 
-        if is_long {
-            platform.flynn(&["import", "--name", "imported", "--file", &export])?;
-            compare(&platform, "imported", &before).await.context("after an import")?;
-        }
+        platform.flynn(&["import", "--name", "imported", "--file", &export])?;
+        compare(&platform, "imported", &before).await.context("after an import")?;
         saved = Some((s3, after));
         Ok(())
     });

@@ -1,12 +1,11 @@
-//! The examples, pushed as their READMEs say. This is the test that needs package registries.
-//!
-//! `LONG=1` adds Python, Go, Java, Rust, Ruby and PHP, whose toolchains take most of the time.
+//! The examples, pushed as their READMEs say. These tests need package registries.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, alone_on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 
 /// A copy of an example that is a repository, with an app of the example's name.
 pub(crate) struct Example {
@@ -148,38 +147,56 @@ pub(crate) fn configure_git(platform: &Platform) -> anyhow::Result<()> {
 
 #[test]
 fn examples_build_and_deploy() {
-    alone_on_shared_platform(async |platform| {
+    on_platform("examples1", async |platform| {
         configure_git(&platform)?;
-        if std::env::var_os("ALL_EXAMPLES").is_some() {
-            return crate::all_examples::build_all_twice(&platform).await;
-        }
         deploy_node(&platform).await?;
         deploy(&platform, "static", "This page is a file.").await?;
         deploy(&platform, "procfile", "Hello from Flynn").await?;
-        if std::env::var_os("LONG").is_none() {
-            return Ok(());
-        }
-        let python = deploy(&platform, "python", "Hello from Flynn, Python 3.13").await?;
-        // Its second build runs tools from the layers of the first.
-        python.git(&platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
-        python.git(&platform, &["push", "flynn", "main"])?;
-        deploy(&platform, "go", "Hello from Flynn, go1.25").await?;
-        deploy(&platform, "java", "Hello from").await?;
-        deploy(&platform, "rust", "Hello from Rust").await?;
+        let hits = Example::new(&platform, "hits")?;
+        hits.flynn(&platform, &["resource", "add", "postgres"])?;
+        push_twice(&platform, &hits, "Hits = ").await.map(drop)
+    });
+}
+
+#[test]
+fn ruby_and_php_apps_deploy_with_local_packages() {
+    on_platform("examples4", async |platform| {
+        configure_git(&platform)?;
         deploy_ruby(&platform).await?;
         deploy_php(&platform).await
     });
 }
 
-/// Pushes an example unchanged, and waits until its page has the text.
-async fn deploy(platform: &Platform, name: &'static str, text: &str) -> anyhow::Result<Example> {
-    let example = Example::new(platform, name)?;
-    let output = example.git(platform, &["push", "flynn", "main"])?;
-    ensure!(output.contains("=====> Application deployed"), "{output}");
-    let is_shared = !["static", "procfile"].contains(&name);
-    ensure!(output.contains("Using cached ") == is_shared, "{output}");
-    example.until_page(platform, text).await?;
-    Ok(example)
+/// Pushes an example unchanged, and checks that it uses the platform's runtime if it needs one.
+pub(crate) async fn deploy(
+    platform: &Platform,
+    name: &'static str,
+    text: &str,
+) -> anyhow::Result<()> {
+    let output = push_twice(platform, &Example::new(platform, name)?, text).await.context(name)?;
+    let has_runtime = !["static", "procfile"].contains(&name);
+    ensure!(output.contains("Using cached ") == has_runtime, "{output}");
+    Ok(())
+}
+
+/// The second build runs tools from the layers of the first. Returns the output of the first push.
+#[expect(clippy::print_stdout, reason = "soak runs report their timings")]
+pub(crate) async fn push_twice(
+    platform: &Platform,
+    example: &Example,
+    text: &str,
+) -> anyhow::Result<String> {
+    let mut outputs = Vec::new();
+    for push in ["first", "second"] {
+        example.git(platform, &["commit", "-q", "--allow-empty", "-m", push])?;
+        let started = Instant::now();
+        let output = example.git(platform, &["push", "flynn", "main"])?;
+        ensure!(output.contains("=====> Application deployed"), "{output}");
+        println!("{}, {push} push: {:.1?}", example.name, started.elapsed());
+        example.until_page(platform, text).await?;
+        outputs.push(output);
+    }
+    Ok(outputs.remove(0))
 }
 
 async fn deploy_node(platform: &Platform) -> anyhow::Result<()> {
@@ -204,6 +221,7 @@ async fn deploy_node(platform: &Platform) -> anyhow::Result<()> {
     let output = example.git(platform, &["push", "flynn", "main"])?;
     ensure!(output.contains("Using cached Node.js"), "{output}");
     ensure!(output.contains("=====> Application deployed"), "{output}");
+    example.until_page(platform, "Hello from Flynn on port 8080").await?;
 
     check_shared_runtime(platform)
 }

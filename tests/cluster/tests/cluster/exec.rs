@@ -4,13 +4,13 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{on_shared_platform, until};
+use cluster_tests::{on_platform, until};
 
 use crate::archives::save_image;
 
 #[test]
 fn commands_and_files_reach_a_job_and_its_volume() {
-    on_shared_platform(async |platform| {
+    on_platform("exec1", async |platform| {
         let local = |name: &str| platform.home().join(name).to_string_lossy().into_owned();
         let with_app = |args: &[&str]| platform.flynn_command(&[&["-a", "entered"], args].concat());
         let flynn = |args: &[&str]| platform.flynn(&[&["-a", "entered"], args].concat());

@@ -1,7 +1,7 @@
 //! Extensions on the PostgreSQL version that the platform ships, created and restored as an app's role.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::on_shared_platform;
+use cluster_tests::on_platform;
 
 const MANUAL: &str = include_str!("../../../../docs/guide/postgres.md");
 
@@ -14,7 +14,7 @@ const HEROKU_DUMP: &str = "CREATE SCHEMA _heroku;\nCREATE SCHEMA heroku_ext;\n\
 
 #[test]
 fn documented_extensions_are_created_and_copied() {
-    on_shared_platform(async |platform| {
+    on_platform("extensio1", async |platform| {
         let (app, copy) = ("extended", "extended-copy");
         for name in [app, copy] {
             platform.flynn(&["create", "--remote", "", name])?;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster_tests::{Platform, on_locked_platform};
+use cluster_tests::{Platform, on_platform};
 
 /// One endpoint each of the host, discoverd and the router.
 const GUARDED: [(u16, &str); 3] = [
@@ -21,7 +21,7 @@ const NO_RESPONSE: &str = "000";
 
 #[test]
 fn outsiders_are_rejected_while_the_firewall_is_down() {
-    on_locked_platform(async |platform| {
+    on_platform("firewall1", async |platform| {
         ensure!(statuses(&platform)? == [NO_RESPONSE; 3], "the ports are open");
         // The rules may come back at any moment, also right after they were removed.
         let mut seen = Vec::new();

@@ -3,7 +3,7 @@
 mod gitea;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_locked_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 use serde_json::{Value, json};
 
 use self::gitea::{Gitea, output};
@@ -15,11 +15,11 @@ const PAGE: &str = "index.html";
 #[test]
 fn gitea_deploys_pushes_and_previews_pull_requests() {
     let Ok(program) = std::env::var("FLYNN_TEST_GITEA") else {
-        return eprintln!(
-            "skipped: FLYNN_TEST_GITEA is not set; script/test-gitea prints its value"
-        );
+        // Written past the test harness, which captures `eprintln!`.
+        let line = "\nskipped: FLYNN_TEST_GITEA is not set; script/test-gitea prints its value\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
     };
-    on_locked_platform(async |platform| {
+    on_platform("forges1", async |platform| {
         let gitea = Gitea::start(&program, platform.node.host.ip).await?;
         let network = gitea.host.ip.to_string();
         platform.flynn(&["cluster", "egress", "allow", &network])?;

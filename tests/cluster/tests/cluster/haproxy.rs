@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Platform, binaries, on_shared_platform, until};
+use cluster_tests::{Platform, binaries, on_platform, until};
 use serde_json::json;
 
 const PAGE: &str = include_str!("../../../../docs/howto/haproxy.md");
@@ -25,7 +25,7 @@ fn haproxy_follows_scaling_and_deployments() {
         let line = "\nskipped: haproxy_follows_scaling_and_deployments: no HAProxy\n";
         return std::io::stderr().write_all(line.as_bytes()).unwrap();
     };
-    on_shared_platform(async |platform| {
+    on_platform("haproxy1", async |platform| {
         let service = json!({"name": "proxied-web", "create": true, "check": {"type": "tcp"}});
         let port = json!({"port": 8080, "proto": "tcp", "service": service});
         let args = ["/bin/test-apps", "webapp"];

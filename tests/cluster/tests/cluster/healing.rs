@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 use controller_api::{Job, JobState};
 use serde_json::json;
 
@@ -24,7 +24,7 @@ fn counts(platform: &Platform, process_type: &str) -> anyhow::Result<(usize, u64
 #[test]
 fn a_deadlocked_job_is_replaced_and_an_outage_causes_no_loop() {
     let outage = std::env::var("OUTAGE").map_or(OUTAGE, |seconds| seconds.parse().unwrap());
-    on_shared_platform(async move |platform| {
+    on_platform("healing1", async move |platform| {
         let flynn = |args: &[&str]| platform.flynn(&[&["-a", APP], args].concat());
         let process = |name: &str, args: &[&str]| {
             let service = json!({"name": format!("{APP}-{name}"), "create": true});

@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, binaries, on_locked_platform, until};
+use cluster_tests::{DOMAIN, Platform, binaries, on_platform, until};
 
 const PAGE: &str = include_str!("../../../../docs/guide/heroku.md");
 
@@ -67,8 +67,7 @@ fn every_command_for_heroku_users_works() {
     let rows = PAGE.lines().filter(|line| line.starts_with("| `"));
     let lines: Vec<&str> = rows.map(|row| row.split('`').nth(3).unwrap()).collect();
     assert!(EFFECTS.iter().all(|(line, _)| lines.contains(line)), "the table has changed");
-    on_locked_platform(async |platform| {
-        // A second team would change what the platform's other tests see.
+    on_platform("heroku1", async |platform| {
         let invite = ["user", "invite", "baker@example.test", "--team=default", "--role=admin"];
         let invited = platform.flynn(&invite)?;
         let link = invited.split_whitespace().find(|word| word.contains("/invite#"));

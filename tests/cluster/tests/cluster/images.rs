@@ -1,7 +1,7 @@
 //! Images pushed through the registry API, as docker does, are deployed with their configuration.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, on_shared_platform, until};
+use cluster_tests::{DOMAIN, on_platform, until};
 use http::header::{CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{Method, StatusCode};
 use kit_http::{Client, ClientError, Request, Response};
@@ -87,7 +87,7 @@ pub(crate) fn archive(files: &[(&str, &[u8])]) -> anyhow::Result<Vec<u8>> {
 
 #[test]
 fn image_push_deploys() {
-    on_shared_platform(async |platform| {
+    on_platform("images1", async |platform| {
         platform.flynn(&["create", "--remote", "", APP])?;
         let docker = Docker::new(&platform.key()?, APP)?;
         let program = std::fs::read(cluster_tests::binaries()?.join("test-apps"))?;

@@ -2,8 +2,8 @@
 //! `/usr` and `/var/lib`. The package has the programs and one image; the other images are linked into the data
 //! directories beforehand, because they have 1.5 GB.
 //!
-//! `LONG=1`, set by `script/soak`, also interrupts the uploads, runs the command on the finished cluster, and restores
-//! its backup on a fourth host.
+//! The test also interrupts the uploads, runs the command on the finished cluster, and restores its backup on a fourth
+//! host.
 
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -44,17 +44,12 @@ fn a_cluster_is_installed_over_ssh() {
 
         servers.iter().try_for_each(Node::import_platform)?;
         let install = format!("{install} root@a root@b c");
-        let is_long = std::env::var_os("LONG").is_some();
-        if is_long {
-            interrupt_uploads(&laptop, servers, &install, &package)?;
-        }
+        interrupt_uploads(&laptop, servers, &install, &package)?;
         // The bootstrap on the host is killed too, as by a crash.
         let output = laptop.interrupt(&install, "run-app postgres")?;
         ensure!(servers[0].host.kill("flynn-host", "install") == 1, "{output}");
-        if is_long {
-            ensure!(!output.contains("package to root@a"), "it was uploaded twice: {output}");
-            ensure!(output.contains("Continuing to upload the package to c"), "{output}");
-        }
+        ensure!(!output.contains("package to root@a"), "it was uploaded twice: {output}");
+        ensure!(output.contains("Continuing to upload the package to c"), "{output}");
         let output = laptop.run(&install)?;
         ensure!(output.contains("steps were already complete"), "{output}");
         ensure!(output.contains(&format!("https://dashboard.{DOMAIN}/setup#")), "{output}");
@@ -66,20 +61,13 @@ fn a_cluster_is_installed_over_ssh() {
             eventually(TIMEOUT, || hosts().ok().filter(|it| it.matches("ready").count() == 3));
         ensure!(ready.is_some(), "{:?}", hosts());
         pushes_an_app(&laptop, servers)?;
-        if is_long {
-            run_again(&laptop)?;
-        }
+        run_again(&laptop)?;
         let restore =
             format!("flynn install --from-backup ../backups --package {}", package.display());
-        if is_long {
-            back_up(&laptop, &restore)?;
-        }
+        back_up(&laptop, &restore)?;
         for (node, mut sshd) in servers.iter().zip(daemons) {
             node.host.kill_processes()?;
             sshd.wait()?;
-        }
-        if !is_long {
-            return Ok(());
         }
         let mut sshd = start_sshd(&spare.host, &key, 22)?;
         restores_a_held_copy(&laptop, spare, &restore)?;

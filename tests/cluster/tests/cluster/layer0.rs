@@ -1,6 +1,4 @@
 //! Follows docs/operating/layer0.md on three hosts and an added one.
-//!
-//! `script/soak` sets `LONG=1`, which includes the update, and `ADD_PLATFORM=1`, which also includes the last section.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
@@ -26,15 +24,11 @@ fn layer_0_runs_services_without_the_platform() {
         stop_job(&page, &nodes[0], &job).await?;
         page.run(&nodes[0], "flynn-host image remove nginx:1.27")?;
         ensure!(page.run(&nodes[0], "flynn-host image remove nginx:1.27").is_err());
-        if std::env::var_os("LONG").is_some() {
-            let job = run_on_second_host(&page, &nodes[0])?;
-            page.until_serving(&nodes[0]).await?;
-            update(&page, &nodes[0]).await.context("update")?;
-            if std::env::var_os("ADD_PLATFORM").is_some() {
-                add_platform(&page, &nodes).await.context("adding the platform")?;
-            }
-            stop_job(&page, &nodes[0], &job).await?;
-        }
+        let job = run_on_second_host(&page, &nodes[0])?;
+        page.until_serving(&nodes[0]).await?;
+        update(&page, &nodes[0]).await.context("update")?;
+        add_platform(&page, &nodes).await.context("adding the platform")?;
+        stop_job(&page, &nodes[0], &job).await?;
         Ok(())
     });
 }

@@ -1,7 +1,7 @@
 //! Maintenance mode under load: no request is dropped while it is switched, and none fails once `off` has returned.
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Load, LoadReport, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Load, LoadReport, Platform, on_platform, until};
 use serde_json::json;
 
 const APP: &str = "closed";
@@ -11,7 +11,7 @@ const RATE: u32 = 200;
 
 #[test]
 fn maintenance_mode_is_switched_without_a_dropped_request() {
-    on_shared_platform(async |platform| {
+    on_platform("maintena1", async |platform| {
         let host = start_app(&platform).await?;
         let flynn = |args: &[&str]| platform.flynn(&[&["-a", APP], args].concat());
         let file = platform.home().join("maintenance.html");

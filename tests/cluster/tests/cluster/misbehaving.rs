@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use cluster_tests::neighbours::{JOBS, measure, start_apps, start_jobs, stop_jobs, visitors};
-use cluster_tests::{Platform, alone_on_shared_platform, until};
+use cluster_tests::{Platform, on_platform, until};
 
 /// Latencies below this always pass, because the machine's CPUs may be shared.
 const FAST: Duration = Duration::from_millis(250);
@@ -15,7 +15,7 @@ const MORE_MEMORY: u64 = 300;
 
 #[test]
 fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
-    alone_on_shared_platform(async |platform| {
+    on_platform("misbehav1", async |platform| {
         start_apps(&platform).await?;
         let (before, (system_jobs, memory_before)) = (measure()?, platform_state(&platform).await?);
 

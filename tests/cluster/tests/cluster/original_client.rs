@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 use controller_api::{Client, NewJob};
 use host_api::Attachment;
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
@@ -73,7 +73,7 @@ fn first_layer(export: &str) -> anyhow::Result<(String, Vec<u8>)> {
 
 #[test]
 fn layers_are_exported_and_imported_by_both_clients() {
-    on_shared_platform(async |platform| {
+    on_platform("original1", async |platform| {
         // After the rename, clients derive another service name than the one in the app's routes.
         platform.flynn(&["create", "--remote", "", "antique"])?;
         platform.flynn(&["-a", "antique", "rename", "vintage"])?;

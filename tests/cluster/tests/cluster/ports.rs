@@ -9,7 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::on_locked_platform;
+use cluster_tests::on_platform;
 use harness::hosts::{Host, Hosts};
 
 /// How long a probe waits for a response that must not come, and for one that must.
@@ -38,7 +38,7 @@ fn is_public(protocol: Protocol, address: SocketAddr) -> anyhow::Result<bool> {
 
 #[test]
 fn only_the_routers_ports_respond_outside_the_cluster() {
-    on_locked_platform(async |platform| {
+    on_platform("ports1", async |platform| {
         let host = &platform.node.host;
         let outsider = Hosts::in_sandbox()?.add("outsider")?;
         let own = output(host.command("ip").args(["-4", "-brief", "addr"]))?;
@@ -51,7 +51,7 @@ fn only_the_routers_ports_respond_outside_the_cluster() {
             }
             addresses.push(HOST_V6.parse()?);
         } else {
-            let line = "\nskipped: only_the_routers_ports_respond_outside_the_cluster (IPv6): the kernel has no IPv6\n";
+            let line = "\nunsupported: only_the_routers_ports_respond_outside_the_cluster (IPv6): the kernel has no IPv6\n";
             std::io::Write::write_all(&mut std::io::stdout(), line.as_bytes())?;
         }
         // A neighbour can route the host's other addresses, such as the bridge's, through it.

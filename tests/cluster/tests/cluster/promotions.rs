@@ -1,7 +1,7 @@
 //! A build is promoted to another app, whose log then shows what the platform did.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, on_shared_platform, until};
+use cluster_tests::{DOMAIN, on_platform, until};
 use serde_json::json;
 
 const FROM: &str = "promo-from";
@@ -10,7 +10,7 @@ const PROGRAM: &str = "/bin/test-apps";
 
 #[test]
 fn promoted_build_runs_and_its_events_are_logged() {
-    on_shared_platform(async |platform| {
+    on_platform("promotio1", async |platform| {
         let flynn = |words: &[&str]| platform.flynn(&[&["-a", TO], words].concat());
         let processes = |release: &str| {
             json!({

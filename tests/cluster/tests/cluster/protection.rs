@@ -7,7 +7,7 @@ use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Load, Platform, on_locked_platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Load, Platform, on_platform, until};
 use kit_http::{Client, Request};
 use serde_json::{Value, json};
 
@@ -93,7 +93,7 @@ async fn controller(platform: &Platform) -> anyhow::Result<Client> {
 
 #[test]
 fn destructive_requests_for_system_apps_are_refused() {
-    on_locked_platform(async |platform| {
+    on_platform("protecti1", async |platform| {
         let api = controller(&platform).await?;
         until("the database's volume is recorded", async || {
             api.get_json::<Vec<Value>>("/apps/postgres/volumes")
@@ -103,7 +103,7 @@ fn destructive_requests_for_system_apps_are_refused() {
         .await?;
         let mut apps = Vec::new();
         for app in api.get_json::<Vec<Value>>("/apps").await? {
-            // Other tests start engines meanwhile. The controller's own tests cover their apps.
+            // The controller's own tests cover the apps of database engines.
             let is_engine =
                 ["flynn-provider", "flynn-database"].iter().any(|key| app["meta"][key].is_string());
             if app["meta"]["flynn-system-app"] == "true" && !is_engine {
@@ -157,7 +157,7 @@ async fn start_app(platform: &Platform, name: &str) -> anyhow::Result<()> {
 
 #[test]
 fn only_the_new_release_gets_requests_after_a_deploy() {
-    on_shared_platform(async |platform| {
+    on_platform("protecti2", async |platform| {
         start_app(&platform, "cutover").await?;
         let host = format!("cutover.{DOMAIN}");
         let load = Load::start(&host);

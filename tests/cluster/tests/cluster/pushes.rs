@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Platform, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 
 /// A developer with a repository on the host.
 struct Developer {
@@ -90,7 +90,7 @@ async fn until_page(platform: &Platform, url: &str, text: &str) -> anyhow::Resul
 
 #[test]
 fn git_push_deploys() {
-    on_shared_platform(async |platform| {
+    on_platform("pushes1", async |platform| {
         let developer = Developer::new(&platform, "pushed")?;
         let remotes = developer.git(&platform, &["remote", "-v"])?;
         ensure!(remotes.contains(&format!("https://git.{DOMAIN}/pushed.git (push)")), "{remotes}");

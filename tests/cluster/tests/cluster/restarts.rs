@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Load, Platform, TIMEOUT, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Load, Platform, TIMEOUT, on_platform, until};
 use controller_api::Job;
 use serde_json::json;
 
@@ -22,7 +22,7 @@ fn jobs(platform: &Platform) -> anyhow::Result<BTreeMap<String, String>> {
 
 #[test]
 fn a_restart_under_load_fails_no_request() {
-    on_shared_platform(async |platform| {
+    on_platform("restarts1", async |platform| {
         let flynn = |args: &[&str]| platform.flynn(&[&["-a", APP], args].concat());
         let service = json!({"name": format!("{APP}-web"), "create": true});
         let port = json!({"port": 8080, "proto": "tcp", "service": service});

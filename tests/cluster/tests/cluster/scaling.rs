@@ -1,11 +1,11 @@
-//! No request fails while an app sleeps, goes to sleep or autoscales. `SLEEP_ROUNDS` selects the long form.
+//! No request fails while an app sleeps, goes to sleep or autoscales.
 
 mod traffic;
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, TIMEOUT, on_shared_platform, until};
+use cluster_tests::{DOMAIN, Platform, TIMEOUT, on_platform, until};
 use controller_api::{Client, JobState, ProcessScaling, Schedule};
 use serde_json::json;
 use traffic::{Clients, burst};
@@ -18,7 +18,7 @@ const SCALE_DOWN_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 #[test]
 fn requests_succeed_while_an_app_sleeps_and_scales() {
-    on_shared_platform(async |platform| {
+    on_platform("scaling1", async |platform| {
         let app = App::start(platform).await?;
         app.flynn(&["scale", "web", "--sleep-after", &SLEEP_AFTER.as_secs().to_string()])?;
         let command = "/bin/test-apps lines 1";
@@ -35,9 +35,7 @@ fn requests_succeed_while_an_app_sleeps_and_scales() {
         let waited = burst(&app.host, BURST)?;
         println!("requests to the sleeping app: the first response took {waited:.0?}");
 
-        let rounds: Option<u32> =
-            std::env::var("SLEEP_ROUNDS").ok().map(|text| text.parse()).transpose()?;
-        let count = rounds.unwrap_or(1);
+        let count: u32 = std::env::var("SLEEP_ROUNDS").map_or(Ok(2), |text| text.parse())?;
         for round in 0..count {
             let moment = app.wait_for_moment(round, count).await?;
             let waited = burst(&app.host, BURST).with_context(|| moment.clone())?;
@@ -49,10 +47,8 @@ fn requests_succeed_while_an_app_sleeps_and_scales() {
                 burst(&app.host, BURST).with_context(|| moment.clone())?;
             }
         }
-        if rounds.is_some() {
-            let served = app.autoscale_under_load().await?;
-            println!("{served} requests under a load that rose and fell; none failed");
-        }
+        let served = app.autoscale_under_load().await?;
+        println!("{served} requests under a load that rose and fell; none failed");
 
         let decisions = app.api.scaling(APP).await?.decisions;
         for decision in decisions.iter().rev() {

@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, TIMEOUT, binaries, on_locked_platform, until};
+use cluster_tests::{DOMAIN, Platform, TIMEOUT, binaries, on_platform, until};
 use kit_oci::Digest;
 
 use crate::images::{Docker, archive};
@@ -76,7 +76,7 @@ async fn wait_for_page(platform: &Platform, text: &str) -> anyhow::Result<()> {
 
 #[test]
 fn a_second_developer_gets_one_app() {
-    on_locked_platform(async |platform| {
+    on_platform("secondde1", async |platform| {
         admin(&platform, &format!("team create {TEAM}"))?;
         for app in [APP, OTHER] {
             platform.flynn(&["create", "--remote", "", "--team", TEAM, app])?;

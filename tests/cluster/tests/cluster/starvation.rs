@@ -1,14 +1,14 @@
 //! A job that thrashes at its memory limit is reported in its app's log.
 
 use anyhow::Context as _;
-use cluster_tests::{on_shared_platform, until};
+use cluster_tests::{on_platform, until};
 use serde_json::json;
 
 const APP: &str = "starved";
 
 #[test]
 fn a_job_starved_of_memory_is_reported_with_the_command_to_raise_the_limit() {
-    on_shared_platform(async |platform| {
+    on_platform("starvati1", async |platform| {
         let resources = json!({ "memory": { "limit": 128 << 20 } });
         let worker = json!({ "args": ["/bin/test-apps", "thrash"], "resources": resources });
         platform.app(APP, &json!({ "worker": worker })).await?;

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::process::{Child, Command, Output, Stdio};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{Platform, on_locked_platform, on_platform_with_disk, until};
+use cluster_tests::{Platform, on_platform, on_platform_with_disk, until};
 use serde_json::json;
 
 const APP: &str = "demo";
@@ -54,7 +54,7 @@ fn master_key(platform: &Platform) -> anyhow::Result<String> {
 
 #[test]
 fn log_follows_and_run_attaches_a_tty() {
-    on_locked_platform(async |platform| {
+    on_platform("talking1", async |platform| {
         platform.app(APP, &json!({"printer": {"args": [PROGRAM, "printer"]}})).await?;
         lines_are_followed(&platform).await?;
         a_followed_log_outlives_its_aggregator(&platform).await?;

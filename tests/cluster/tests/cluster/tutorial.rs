@@ -1,13 +1,13 @@
 //! The steps of docs/guide/first-app.md: an app with a database is pushed, scaled, read, changed and entered.
 
 use anyhow::ensure;
-use cluster_tests::{alone_on_shared_platform, until};
+use cluster_tests::{on_platform, until};
 
 use crate::examples::{Example, configure_git};
 
 #[test]
 fn first_app_guide_works() {
-    alone_on_shared_platform(async |platform| {
+    on_platform("tutorial1", async |platform| {
         configure_git(&platform)?;
         let app = Example::new(&platform, "hits")?;
         let flynn = |words: &[&str]| app.flynn(&platform, words);

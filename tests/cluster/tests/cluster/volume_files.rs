@@ -1,7 +1,7 @@
 //! The files of volumes move with an app through `flynn export` and `flynn import`.
 
 use anyhow::ensure;
-use cluster_tests::{Platform, on_shared_platform, until};
+use cluster_tests::{Platform, on_platform, until};
 
 use crate::archives::save_image;
 
@@ -20,7 +20,7 @@ async fn expect_start(platform: &Platform, app: &str, number: usize) -> anyhow::
 
 #[test]
 fn an_imported_image_app_starts_with_the_files_of_its_volume() {
-    on_shared_platform(async |platform| {
+    on_platform("volumefi1", async |platform| {
         let path = |name: &str| platform.home().join(name).to_string_lossy().into_owned();
         let (image, full, bare) = (path("moved.tar"), path("full.tar"), path("bare.tar"));
         save_image(image.as_ref())?;

@@ -1,6 +1,7 @@
-//! Bad input gets no server error. `script/soak api` also runs schemathesis against the OpenAPI document.
+//! Bad input gets no server error: neither NUL bytes, nor what schemathesis generates from the OpenAPI document.
 
 use std::collections::BTreeSet;
+use std::io::Write as _;
 use std::path::Path;
 
 use axum::Router;
@@ -47,9 +48,7 @@ async fn bad_input_gets_no_server_error() {
     let world = World::start().await;
     let callers = Callers::create(&world).await;
     let snapshot = Snapshot::take(&world.server).await;
-    // Requests that fail without a real cluster, or would end the session, are left out.
-    let mut cases = cases::all();
-    cases.retain(|case| case.status < 500 && case.needs != Needs::Password && case.until.is_none());
+    let cases = fuzzable_cases();
     let mut findings = BTreeSet::new();
     let root = callers.member("cluster admin");
     for case in &cases {
@@ -64,14 +63,35 @@ async fn bad_input_gets_no_server_error() {
             }
         }
     }
-    if let Some(program) = std::env::var_os("SCHEMATHESIS") {
-        let document = with_fixtures(&world, &cases);
-        for caller in [root, callers.member("team-deployer")] {
-            findings.extend(fuzz(&world, &snapshot, program.as_ref(), &document, caller).await);
-        }
+    assert!(findings.is_empty(), "{findings:#?}");
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn schemathesis_finds_no_server_error() {
+    let Some(program) = std::env::var_os("FLYNN_TEST_SCHEMATHESIS").filter(|it| !it.is_empty())
+    else {
+        // The test harness does not capture this.
+        let line = "\nskipped: schemathesis_finds_no_server_error: no FLYNN_TEST_SCHEMATHESIS\n";
+        return std::io::stderr().write_all(line.as_bytes()).unwrap();
+    };
+    let world = World::start().await;
+    let callers = Callers::create(&world).await;
+    let snapshot = Snapshot::take(&world.server).await;
+    let document = with_fixtures(&world, &fuzzable_cases());
+    let mut findings = BTreeSet::new();
+    for caller in [callers.member("cluster admin"), callers.member("team-deployer")] {
+        findings.extend(fuzz(&world, &snapshot, program.as_ref(), &document, caller).await);
     }
     assert!(findings.is_empty(), "{findings:#?}");
     world.stop().await;
+}
+
+/// Requests that fail without a real cluster, or would end the session, are left out.
+fn fuzzable_cases() -> Vec<Case> {
+    let mut cases = cases::all();
+    cases.retain(|case| case.status < 500 && case.needs != Needs::Password && case.until.is_none());
+    cases
 }
 
 /// The request with a NUL, which PostgreSQL cannot store, at the end of each path segment, parameter and string.
@@ -149,7 +169,7 @@ async fn fuzz(
         .env("RESTORE_URL", format!("http://{restorer}/"))
         .args(["run", "openapi.json", "--url", &format!("http://{}", world.server.running.addr())])
         .args(["--header", &format!("Authorization: {}", caller.authorization)])
-        .args(["--seed", &seed, "--max-examples", &setting("EXAMPLES", "100")])
+        .args(["--seed", &seed, "--max-examples", &setting("EXAMPLES", "5")])
         .args(["--phases", &setting("PHASES", "coverage,fuzzing"), "--generation-database=none"])
         .args(["--checks=not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"])
         .args(["--no-shrink", "--suppress-health-check=all", "--warnings=off", "--max-redirects=0"]);

@@ -1,7 +1,8 @@
 //! Every operation with its worker killed before each of its commits, and before and after each call to its provider.
 //!
 //! A step reads everything from the database, so a kill after a commit equals one before the next commit or call. No
-//! client follows the operation until the next worker has started. Without `LONG=1`, every second commit is skipped.
+//! client follows the operation until the next worker has started.
+//! The tests in `even_commits`, which only the full tier runs, cover every second commit.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -46,12 +47,25 @@ enum Deployment {
 }
 
 macro_rules! table {
-    ($($name:ident: $kind:ident, $deployment:ident, [$($call:ident),*];)*) => {$(
-        #[tokio::test]
-        async fn $name() {
-            kill_at_every_step($kind, Deployment::$deployment, &[$(Call::$call),*]).await;
+    ($($name:ident: $kind:ident, $deployment:ident, [$($call:ident),*];)*) => {
+        $(
+            #[tokio::test]
+            async fn $name() {
+                kill_at_steps($kind, Deployment::$deployment, &[$(Call::$call),*], 1).await;
+            }
+        )*
+
+        mod even_commits {
+            use super::*;
+
+            $(
+                #[tokio::test]
+                async fn $name() {
+                    kill_at_steps($kind, Deployment::$deployment, &[], 2).await;
+                }
+            )*
         }
-    )*};
+    };
 }
 
 table! {
@@ -69,7 +83,13 @@ table! {
     fork_with_a_failed_deployment: Fork, Fails, [Remove];
 }
 
-async fn kill_at_every_step(kind: OperationKind, deployment: Deployment, calls: &[Call]) {
+/// Kills the worker around each of `calls`, and before every second commit from `first_commit` on.
+async fn kill_at_steps(
+    kind: OperationKind,
+    deployment: Deployment,
+    calls: &[Call],
+    first_commit: u32,
+) {
     let cluster = TestCluster::start().await;
     cluster.sql(TRAP).await;
     if kind == Recover {
@@ -88,8 +108,7 @@ async fn kill_at_every_step(kind: OperationKind, deployment: Deployment, calls: 
         Remove | Rotate | Fork | Recover => [1, 0],
     };
     let at_calls = calls.iter().flat_map(|call| [Kill::Before(*call), Kill::After(*call)]);
-    let step = if std::env::var_os("LONG").is_some() { 1 } else { 2 };
-    let at_commits = (1..).step_by(step).map(Kill::BeforeCommit);
+    let at_commits = (first_commit..).step_by(2).map(Kill::BeforeCommit);
     for (number, kill) in at_calls.chain(at_commits).enumerate() {
         let world = World::with_jobs(&cluster, &format!("n{number}"), jobs).await;
         let (app, request) = prepare(&world, kind).await;

@@ -5,7 +5,7 @@ use std::io::Write as _;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use cluster_tests::{Platform, on_locked_platform};
+use cluster_tests::{Platform, on_platform};
 use discoverd_api::{Client, Servers};
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -28,7 +28,7 @@ const LARGE: usize = 40 << 20;
 
 #[test]
 fn gitreceive_rejects_malformed_requests() {
-    on_locked_platform(async |platform| {
+    on_platform("git1", async |platform| {
         platform.flynn(&["create", "--remote", "", APP])?;
         let before = Snapshot::capture(&platform).await?;
         let registry = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Platform, on_locked_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde_json::json;
@@ -24,7 +24,7 @@ const HTTPS: ([u8; 4], u16) = ([127, 0, 0, 1], 443);
 
 #[test]
 fn router_rejects_malformed_requests() {
-    on_locked_platform(async |platform| {
+    on_platform("router1", async |platform| {
         start_page(&platform).await?;
         let before = Snapshot::capture(&platform).await?;
         let (http, https) = (SocketAddr::from(HTTP), SocketAddr::from(HTTPS));

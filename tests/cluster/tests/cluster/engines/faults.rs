@@ -24,12 +24,11 @@ struct Subject {
     windows: Vec<Range<Instant>>,
 }
 
-/// The short form powers off the host of all primaries. The long one adds faults of each server, and a power cut.
-pub(super) async fn run(
-    cluster: &mut Cluster,
+/// Waits until all servers replicate, and starts the clients.
+async fn start_writers(
+    cluster: &Cluster,
     engines: &[&'static Engine],
-    is_long: bool,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Vec<Subject>> {
     in_parallel(engines, async |engine| {
         cluster.platform.flynn(&["-a", engine.app, "scale", "web=3"])?;
         until_replicated(cluster, engine).await.map(drop)
@@ -40,7 +39,15 @@ pub(super) async fn run(
         writers.until_written().await.with_context(|| log(&cluster.platform, engine.app))?;
         subjects.push(Subject { engine, writers, windows: Vec::new() });
     }
+    Ok(subjects)
+}
 
+/// Moves all primaries to one host and powers it off, and then powers off all hosts.
+pub(super) async fn hosts_lose_power(
+    cluster: &mut Cluster,
+    engines: &[&'static Engine],
+) -> anyhow::Result<()> {
+    let mut subjects = start_writers(cluster, engines).await?;
     let since = Instant::now();
     let host = until_replicated(cluster, engines[0]).await?[1];
     in_parallel(engines, async |engine| move_primary(cluster, engine, host).await)?;
@@ -51,28 +58,6 @@ pub(super) async fn run(
     until_written(cluster, &subjects).await.context("the primary's host is off")?;
     cluster.node_mut(host)?.start_daemon().await?;
     recover(cluster, &subjects, "the primary's host is off", since, Some(host)).await?;
-    if !is_long {
-        return Ok(());
-    }
-
-    for index in 0..subjects.len() {
-        let engine = subjects[index].engine;
-        for place in 0..until_replicated(cluster, engine).await?.len() {
-            for fault in ["kill", "freeze", "partition"] {
-                let host = until_replicated(cluster, engine).await?[place];
-                // A partition is a fault of every engine.
-                let hit = if fault == "partition" { 0..subjects.len() } else { index..index + 1 };
-                let since = begin_fault(&mut subjects[hit.clone()]);
-                let name = format!("{fault} of server {place} of {}", engine.name);
-                let subjects = &subjects[hit];
-                break_server(cluster, subjects, (engine, host), fault)
-                    .await
-                    .context(name.clone())?;
-                recover(cluster, subjects, &name, since, (fault == "partition").then_some(host))
-                    .await?;
-            }
-        }
-    }
 
     let since = begin_fault(&mut subjects);
     (0..3).try_for_each(|host| cluster.node_mut(host)?.turn_off())?;
@@ -80,6 +65,25 @@ pub(super) async fn run(
         cluster.node_mut(host)?.start_daemon().await?;
     }
     recover(cluster, &subjects, "power cut of all hosts", since, None).await
+}
+
+/// Kills, freezes and partitions the server in each role.
+pub(super) async fn each_server_fails(
+    cluster: &Cluster,
+    engine: &'static Engine,
+) -> anyhow::Result<()> {
+    let mut subjects = start_writers(cluster, &[engine]).await?;
+    for place in 0..until_replicated(cluster, engine).await?.len() {
+        for fault in ["kill", "freeze", "partition"] {
+            let host = until_replicated(cluster, engine).await?[place];
+            let since = begin_fault(&mut subjects);
+            let name = format!("{fault} of server {place}");
+            break_server(cluster, &subjects, (engine, host), fault).await.context(name.clone())?;
+            recover(cluster, &subjects, &name, since, (fault == "partition").then_some(host))
+                .await?;
+        }
+    }
+    Ok(())
 }
 
 fn begin_fault(subjects: &mut [Subject]) -> Instant {

@@ -1,13 +1,13 @@
 //! An app is renamed under load, and is then pushed to and rolled back.
 
 use anyhow::ensure;
-use cluster_tests::{DOMAIN, Load, on_shared_platform};
+use cluster_tests::{DOMAIN, Load, on_platform};
 
 use super::{Developer, until_page};
 
 #[test]
 fn rename_fails_no_request() {
-    on_shared_platform(async |platform| {
+    on_platform("rename1", async |platform| {
         let developer = Developer::new(&platform, "maiden")?;
         developer.commit(&platform, "first")?;
         developer.git(&platform, &["push", "flynn", "master"])?;

@@ -1,8 +1,8 @@
 //! The database as a chain of three servers, one on each host, with clients on all hosts that write all the time.
 
-mod faults;
-mod operations;
-mod schedules;
+pub(super) mod faults;
+pub(super) mod operations;
+pub(super) mod schedules;
 
 use std::time::Instant;
 
@@ -11,19 +11,15 @@ use cluster_tests::{Cluster, History, Node, until};
 use serde_json::Value;
 
 use super::recovery::{find_host, logs, until_recovered_with};
-use super::{Parameters, members, note};
+use super::{members, note};
 
 /// JSON pointers to each role in a server's status.
 const PRIMARY: &str = "/peer/state/primary";
 const SYNC: &str = "/peer/state/sync";
 const ASYNC: &str = "/peer/state/async/0";
 
-/// Scales from one server to three and turns off the primary's host: no acknowledged write is lost. The long form adds
-/// all other faults and operator actions. With `SCHEDULE_FAULTS`, a schedule gets the faults instead.
-pub(super) async fn chain_fails_over(
-    cluster: &mut Cluster,
-    times: Parameters,
-) -> anyhow::Result<()> {
+/// Scales from one host and server to three. Returns the history of the clients, which keep writing.
+pub(super) async fn grow_to_three_servers(cluster: &mut Cluster) -> anyhow::Result<History> {
     cluster.platform.flynn(&["create", "--remote=", "bank"])?;
     cluster.platform.flynn(&["-a", "bank", "resource", "add", "postgres"])?;
     let mut history = History::start(&cluster.platform, "bank")?;
@@ -36,20 +32,7 @@ pub(super) async fn chain_fails_over(
         cluster.nodes().all(|node| volumes.contains(&node.host.id)),
         "not on all hosts: {volumes}"
     );
-    if std::env::var_os("SCHEDULE_FAULTS").is_some() {
-        return schedules::survive_faults(cluster, &history).await;
-    }
-    faults::primarys_host_is_off(cluster, &history).await?;
-    if times.long {
-        faults::host_is_lost(cluster, &history).await?;
-        faults::power_fails(cluster, &history).await?;
-        operations::push_and_scale(cluster, &history).await?;
-        operations::update_platform(cluster, &history).await?;
-        faults::processes_fail(cluster, &history).await?;
-        faults::hosts_fail(cluster, &history).await?;
-        operations::remove_primarys_host(cluster, &history).await?;
-    }
-    Ok(())
+    Ok(history)
 }
 
 /// Waits until the chain is complete again, and checks all writes so far.

@@ -62,10 +62,7 @@ pub(super) async fn leaders_host_is_partitioned(
     note(&format!(
         "lost jobs run elsewhere after {elsewhere:.1} s, {LOST_AFTER} s of which decide"
     ));
-    if times.long {
-        let rest = std::time::Duration::from_secs(120).saturating_sub(started.elapsed());
-        tokio::time::sleep(rest).await;
-    }
+    tokio::time::sleep(times.outage.saturating_sub(started.elapsed())).await;
     cluster.network.heal()?;
     until_recovered(cluster, "discoverd's leader was cut off").await?;
     let down = downs.stop()?;
@@ -149,9 +146,7 @@ pub(super) async fn databases_host_is_lost(
         "lost jobs were missing for {missing:.1} s\n{}",
         logs(cluster)
     );
-    if times.long {
-        tokio::time::sleep(std::time::Duration::from_secs(60)).await;
-    }
+    tokio::time::sleep(times.outage.saturating_sub(started.elapsed())).await;
     let off = started.elapsed();
     cluster.node_mut(index)?.start_daemon().await?;
     let back = Instant::now();
@@ -378,12 +373,9 @@ fn put(node: &Node, job: &Job) -> anyhow::Result<()> {
 
 /// All hosts lose power at once and start one by one, in varying order.
 pub(super) async fn power_fails(cluster: &mut Cluster, times: Parameters) -> anyhow::Result<()> {
-    let orders: &[[usize; WANTED]] = if times.long {
-        &[[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]]
-    } else {
-        &[[2, 1, 0]]
-    };
-    for order in orders {
+    let orders: [[usize; WANTED]; 6] =
+        [[2, 1, 0], [0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1]];
+    for order in orders.iter().cycle().take(times.power_cuts) {
         for index in order {
             cluster.node_mut(*index)?.turn_off()?;
         }

@@ -1,4 +1,4 @@
-//! Measures the floating IP's failover with real routers and an app on each host. Only `script/soak floating-ip` runs it.
+//! Measures the floating IP's failover with real routers and an app on each host.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;

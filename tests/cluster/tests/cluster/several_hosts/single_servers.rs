@@ -1,5 +1,4 @@
-//! Redis and MySQL with one server each, on the second of two hosts, which loses power. `script/soak single-servers`
-//! runs this.
+//! Redis and MySQL with one server each, on the second of two hosts, which loses power.
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, until};

@@ -1,7 +1,5 @@
 //! A volume moves while its app acknowledges synced writes, and one of the two hosts loses power. No acknowledged write
 //! is lost, and one copy is in use. The first host keeps its power, because the clients run there.
-//!
-//! `script/soak volume-move` cuts either host at each stage, and then drains a host.
 
 mod writers;
 
@@ -51,7 +49,7 @@ enum Victim {
     Target,
 }
 
-/// The short form: the source loses power once it is sealed, or later on a slow machine.
+/// The source of a volume without a size loses power once it is sealed, or later on a slow machine.
 pub(super) async fn survives_a_power_cut(cluster: &mut Cluster) -> anyhow::Result<()> {
     let ledger = Ledger::deploy(cluster, &json!({"path": "/data"}), 4).await?;
     let (started, _writer) = ledger.start_move(cluster).await?;
@@ -63,8 +61,19 @@ pub(super) async fn survives_a_power_cut(cluster: &mut Cluster) -> anyhow::Resul
     ledger.finish_move(cluster, &started).await
 }
 
-/// The long form, on a cluster of one host. The two that it adds run no workers.
-pub(super) async fn survives_power_cuts_and_a_drain(cluster: &mut Cluster) -> anyhow::Result<()> {
+pub(super) async fn source_loses_power(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cut_at_each_stage(cluster, Victim::Source).await.map(drop)
+}
+
+pub(super) async fn target_loses_power_and_a_host_is_drained(
+    cluster: &mut Cluster,
+) -> anyhow::Result<()> {
+    let ledger = cut_at_each_stage(cluster, Victim::Target).await?;
+    drain(cluster, &ledger).await.context("drain")
+}
+
+/// Takes a cluster of one host. The two that it adds run no workers.
+async fn cut_at_each_stage(cluster: &mut Cluster, victim: Victim) -> anyhow::Result<Ledger> {
     add_host(cluster).await?;
     // With three hosts, the database would get three servers.
     cluster.platform.flynn(&["create", "--remote=", CACHE])?;
@@ -73,12 +82,10 @@ pub(super) async fn survives_power_cuts_and_a_drain(cluster: &mut Cluster) -> an
     let ledger = Ledger::deploy(cluster, &json!({"path": "/data", "size": 128 << 20}), 96).await?;
     let stages = [Stage::Copying, Stage::Sealed, Stage::Syncing, Stage::Verified, Stage::Published];
     for stage in stages.into_iter().chain([Stage::Starting]) {
-        for victim in [Victim::Source, Victim::Target] {
-            let cut = ledger.cut_at(cluster, stage, victim).await;
-            cut.with_context(|| format!("power cut of the {victim:?} at {stage:?}"))?;
-        }
+        let cut = ledger.cut_at(cluster, stage, victim).await;
+        cut.with_context(|| format!("power cut of the {victim:?} at {stage:?}"))?;
     }
-    drain(cluster, &ledger).await.context("drain")
+    Ok(ledger)
 }
 
 async fn add_host(cluster: &mut Cluster) -> anyhow::Result<()> {

@@ -16,7 +16,7 @@ const DURATION: Duration = Duration::from_secs(12);
 const ROLES: [&str; 3] = [PRIMARY, SYNC, ASYNC];
 
 /// Apps and the controller fail over to another primary.
-pub(super) async fn primarys_host_is_off(
+pub(crate) async fn primarys_host_is_off(
     cluster: &mut Cluster,
     history: &History,
 ) -> anyhow::Result<()> {
@@ -38,7 +38,7 @@ pub(super) async fn primarys_host_is_off(
     Ok(())
 }
 
-pub(super) async fn processes_fail(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn processes_fail(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
     let everything = &["flynn-core", "postgres"][..];
     let kills = ROLES.map(|role| (role, everything)).into_iter();
     for (role, programs) in kills.chain([(PRIMARY, &["flynn-core"][..]), (PRIMARY, &["postgres"])])
@@ -67,7 +67,7 @@ pub(super) async fn processes_fail(cluster: &Cluster, history: &History) -> anyh
     Ok(())
 }
 
-pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
     for role in ROLES {
         let fault = format!("partition of {role}");
         cluster.network.partition(&[&host_of(cluster, role)?.host.id])?;
@@ -100,7 +100,7 @@ pub(super) async fn hosts_fail(cluster: &Cluster, history: &History) -> anyhow::
 }
 
 /// The host stays down, and another one runs a second server until it is back. That server's volume is then deleted.
-pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
     cluster.platform.flynn(&["-a", "scheduler", "env", "set", "STAND_IN_AFTER=35"])?;
     cluster.node_mut(2)?.turn_off()?;
     until("two hosts have three servers", async || {
@@ -117,7 +117,7 @@ pub(super) async fn host_is_lost(cluster: &mut Cluster, history: &History) -> an
     cluster.platform.flynn(&["-a", "scheduler", "env", "unset", "STAND_IN_AFTER"]).map(drop)
 }
 
-pub(super) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn power_fails(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
     let primary = host_with_role(cluster, PRIMARY)?;
     (0..3).try_for_each(|index| cluster.node_mut(index)?.turn_off())?;
     for other in [1, 2] {

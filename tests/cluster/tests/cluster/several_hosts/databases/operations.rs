@@ -26,7 +26,7 @@ const HINTS: [&str; 9] = [
 ];
 
 /// The primary's host is turned off at several moments of a push and a scale request.
-pub(super) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn push_and_scale(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
     configure_git(&cluster.platform)?;
     let site = Example::new(&cluster.platform, "static")?;
     site.git(&cluster.platform, &["push", "flynn", "main"])?;
@@ -63,7 +63,7 @@ fn succeeds_or_hints(outcome: anyhow::Result<String>) -> anyhow::Result<()> {
 }
 
 /// An update replaces all components and database servers without interrupting requests or the backup.
-pub(super) async fn update_platform(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn update_platform(cluster: &Cluster, history: &History) -> anyhow::Result<()> {
     let (platform, backup_dir) = (&cluster.platform, tempfile::tempdir()?);
     platform.flynn(&["create", "--remote=", "ledger"])?;
     platform.flynn(&["-a", "ledger", "resource", "add", "postgres"])?;
@@ -89,7 +89,7 @@ pub(super) async fn update_platform(cluster: &Cluster, history: &History) -> any
 }
 
 /// Three hosts become two, by the steps of the manual.
-pub(super) async fn remove_primarys_host(
+pub(crate) async fn remove_primarys_host(
     cluster: &mut Cluster,
     history: &History,
 ) -> anyhow::Result<()> {

@@ -1,4 +1,4 @@
-//! The faults of `script/soak schedules`. Each hits a schedule at a due time.
+//! Faults that each hit a schedule at a due time.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,7 @@ use crate::several_hosts::schedules::{self, APP, Minutely};
 const RECEIVER: &str = "alarms";
 
 /// No due time runs twice, each missed one is in the history, and an alert is delivered.
-pub(super) async fn survive_faults(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
+pub(crate) async fn survive_faults(cluster: &mut Cluster, history: &History) -> anyhow::Result<()> {
     let minutely = Minutely::start(cluster, 15).await?;
     add_alert_channel(cluster).await?;
 
