@@ -18,6 +18,7 @@ use tokio::runtime::Builder;
 const GRACE: Duration = Duration::from_secs(20);
 
 fn main() -> anyhow::Result<()> {
+    kit_nss::disable_modules();
     kit_allocator::limit_arenas();
     // The dashboard mostly waits for the controller, and each thread would cost memory.
     let mut runtime = match std::env::args_os().nth(1) {

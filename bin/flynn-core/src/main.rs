@@ -15,6 +15,7 @@ use kit_tasks::{Running, Tasks};
 static ALLOCATOR: kit_allocator::CachingAllocator = kit_allocator::CachingAllocator;
 
 fn main() -> anyhow::Result<()> {
+    kit_nss::disable_modules();
     let command = component::Arguments::parse();
     kit_diagnostics::start_logging();
     // Both settings must precede the first thread.

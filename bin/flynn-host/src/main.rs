@@ -72,6 +72,7 @@ struct VersionArgs {
 }
 
 fn main() -> ExitCode {
+    kit_nss::disable_modules();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {

@@ -15,6 +15,7 @@ use kit_tasks::Tasks;
 const GRACE: Duration = Duration::from_secs(10);
 
 fn main() -> anyhow::Result<ExitCode> {
+    kit_nss::disable_modules();
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let name = Path::new(&name).file_name().unwrap_or_default().to_owned();

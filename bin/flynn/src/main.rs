@@ -9,6 +9,7 @@ use cli::{Environment, StopSignals, Streams};
 const STACK_SIZE: usize = 16 << 20;
 
 fn main() -> anyhow::Result<ExitCode> {
+    kit_nss::disable_modules();
     let thread = std::thread::Builder::new().name("command".to_owned()).stack_size(STACK_SIZE);
     let thread = thread.spawn(run).context("could not start the command's thread")?;
     thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))

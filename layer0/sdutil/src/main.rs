@@ -43,6 +43,7 @@ enum Command {
 /// One thread, because the kernel signals the server of `exec` when the thread that started it exits.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
+    kit_nss::disable_modules();
     let cli = Cli::parse();
     kit_diagnostics::start_logging();
     run(cli).await.unwrap_or_else(|error| {

@@ -39,6 +39,7 @@ mod kills;
 mod layer0;
 mod maintenance;
 mod misbehaving;
+mod name_service;
 mod one_job;
 mod original_client;
 mod overlay;
