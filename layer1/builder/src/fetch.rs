@@ -1,5 +1,6 @@
 //! Fetches a buildpack with git, as the build user.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -19,6 +20,12 @@ pub(crate) const HEROKU_PREFIX: &str = "https://github.com/heroku/heroku-buildpa
 /// Part of git's error for a dumb HTTP server, which cannot serve shallow clones.
 const NOT_SHALLOW: &str = "does not support shallow";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why no connection to a git server was established.
+enum ProbeFailure {
+    Error(io::Error),
+    Timeout,
+}
 
 /// A buildpack's git URL and optional revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -101,32 +108,43 @@ impl Origin {
 
     /// Checks that the host is reachable, because git has no connect timeout. Skipped behind a proxy.
     async fn check_reachable(&self, env: &Variables) -> Result<(), BuildError> {
-        let Some((host, port)) = self.direct_host(env) else { return Ok(()) };
-        let connecting = TcpStream::connect((host.as_str(), port));
-        let reason = match tokio::time::timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(_)) => return Ok(()),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()),
+        let Some((host, failure)) = self.probe(env, CONNECT_TIMEOUT).await else { return Ok(()) };
+        let reason = match failure {
+            ProbeFailure::Error(error) => error.to_string(),
+            ProbeFailure::Timeout => format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()),
         };
-        Err(BuildError::Unreachable {
-            url: self.redacted(),
-            host: format!("{host}:{port}"),
-            reason,
-        })
+        Err(BuildError::Unreachable { url: self.redacted(), host, reason })
     }
 
     /// The host and port, if connecting to them takes longer than `limit`. Other failures are left for git to report.
     pub(crate) async fn silent_host(&self, env: &Variables, limit: Duration) -> Option<String> {
+        let (host, failure) = self.probe(env, limit).await?;
+        matches!(failure, ProbeFailure::Timeout).then_some(host)
+    }
+
+    /// Connects to all of the host's addresses at once. If none accepts, returns the host and port, and the cause.
+    async fn probe(&self, env: &Variables, limit: Duration) -> Option<(String, ProbeFailure)> {
         let (host, port) = self.direct_host(env)?;
         let connecting = async {
+            let addresses = lookup_host((host.clone(), port)).await?;
             let mut attempts = FuturesUnordered::new();
-            for address in lookup_host((host.clone(), port)).await.into_iter().flatten() {
+            for address in addresses {
                 attempts.push(TcpStream::connect(address));
             }
-            while let Some(Err(_)) = attempts.next().await {}
+            let mut last_error = io::Error::other("the name has no address");
+            while let Some(attempt) = attempts.next().await {
+                match attempt {
+                    Ok(_) => return Ok(()),
+                    Err(error) => last_error = error,
+                }
+            }
+            Err::<(), io::Error>(last_error)
         };
-        let is_silent = tokio::time::timeout(limit, connecting).await.is_err();
-        is_silent.then(|| format!("{host}:{port}"))
+        let failure = match tokio::time::timeout(limit, connecting).await {
+            Ok(result) => ProbeFailure::Error(result.err()?),
+            Err(_) => ProbeFailure::Timeout,
+        };
+        Some((format!("{host}:{port}"), failure))
     }
 
     /// Like [`Self::host`], but `None` behind a proxy.

@@ -7,7 +7,7 @@ use std::fmt;
 use std::io::{self, Read};
 use std::str::FromStr;
 
-use kit_artifact::{HashAlgorithm, Hasher};
+use kit_artifact::{HashAlgorithm, Verifier, VerifyError};
 
 /// Hex digits of a SHA-512/256 or SHA-256.
 const SHORT_HEX: usize = 64;
@@ -28,24 +28,15 @@ pub struct Layer {
 /// Why a layer cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LayerError {
-    /// No digest has a supported algorithm.
-    #[error("verify: no hashes provided")]
-    NoHashes,
     /// The length is missing or negative.
     #[error("verify: size of layer {0:?} must be greater than zero")]
     NoSize(String),
     /// A digest is not hexadecimal or has the wrong length.
     #[error("invalid {1} digest {0:?}")]
     BadDigest(String, &'static str),
-    /// The file is shorter than stated.
-    #[error("verify: data too short")]
-    TooShort,
-    /// The file is longer than stated.
-    #[error("verify: data too long")]
-    TooLong,
-    /// The file's digest is not the stated one.
-    #[error("verify: expected {algorithm} hash {expected:?} but got {got:?}")]
-    Mismatch { algorithm: &'static str, expected: String, got: String },
+    /// No digest has a supported algorithm, or the file does not have the stated length or digests.
+    #[error(transparent)]
+    Verify(#[from] VerifyError),
     /// The file cannot be read.
     #[error("cannot read the layer")]
     Read(#[from] io::Error),
@@ -94,7 +85,7 @@ impl Layer {
                 return Ok(LayerKey(format!("{prefix}{digest}")));
             }
         }
-        Err(LayerError::NoHashes)
+        Err(VerifyError::NoHashes.into())
     }
 
     /// Verifies a file against length and digests.
@@ -103,21 +94,9 @@ impl Layer {
         if self.size == 0 {
             return Err(LayerError::NoSize(self.id.clone()));
         }
-        let is_stated = |algorithm: &HashAlgorithm| self.hashes.contains_key(algorithm.as_str());
-        let algorithms: Vec<_> = HashAlgorithm::ALL.into_iter().rev().filter(is_stated).collect();
-        let (length, digests) = digests(file, &algorithms)?;
-        match length {
-            length if length < self.size => return Err(LayerError::TooShort),
-            length if length > self.size => return Err(LayerError::TooLong),
-            _ => {}
-        }
-        for (algorithm, got) in algorithms.into_iter().map(HashAlgorithm::as_str).zip(digests) {
-            if let Some(expected) = self.hashes.get(algorithm).filter(|expected| **expected != got)
-            {
-                return Err(LayerError::Mismatch { algorithm, expected: expected.clone(), got });
-            }
-        }
-        Ok(())
+        let mut verifier = Verifier::new(self.size, &self.hashes.clone().into_iter().collect())?;
+        read_chunks::<LayerError>(file, |chunk| Ok(verifier.update(chunk)?))?;
+        Ok(verifier.finish()?)
     }
 
     /// Whether a file has the digest in `key`.
@@ -127,35 +106,41 @@ impl Layer {
             Some((_, digest)) => (HashAlgorithm::Sha512, digest),
             None => (HashAlgorithm::Sha512_256, key.as_str()),
         };
-        Ok(digests(file, &[algorithm])?.1 == [expected])
+        Ok(digest(file, algorithm)?.1 == expected)
     }
 
     /// Computes the description of a file.
     pub fn of_file(file: &mut impl Read) -> io::Result<Self> {
-        let (size, digests) = digests(file, &[HashAlgorithm::Sha512_256])?;
-        let id = digests.concat();
+        let (size, id) = digest(file, HashAlgorithm::Sha512_256)?;
         let hashes = BTreeMap::from([("sha512_256".to_owned(), id.clone())]);
         Ok(Self { id, url: String::new(), size, hashes })
     }
 }
 
-/// Reads a file once, and returns its length and its digest by each of `algorithms`. Hashing is most of the cost of
-/// adding a layer, so callers name only the algorithms that they compare.
-fn digests(file: &mut impl Read, algorithms: &[HashAlgorithm]) -> io::Result<(u64, Vec<String>)> {
-    let mut hashers: Vec<_> = algorithms.iter().map(|algorithm| algorithm.hasher()).collect();
+/// Returns a file's length and digest.
+fn digest(file: &mut impl Read, algorithm: HashAlgorithm) -> io::Result<(u64, String)> {
+    let (mut hasher, mut length) = (algorithm.hasher(), 0);
+    read_chunks::<io::Error>(file, |chunk| {
+        hasher.update(chunk);
+        length += chunk.len() as u64;
+        Ok(())
+    })?;
+    Ok((length, hasher.finish()))
+}
+
+fn read_chunks<E: From<io::Error>>(
+    file: &mut impl Read,
+    mut each: impl FnMut(&[u8]) -> Result<(), E>,
+) -> Result<(), E> {
     let mut chunk = vec![0; CHUNK];
-    let mut length = 0;
     loop {
-        let count = match file.read(&mut chunk) {
-            Ok(0) => break,
-            Ok(count) => count,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
-            Err(error) => return Err(error),
-        };
-        hashers.iter_mut().for_each(|hasher| hasher.update(&chunk[..count]));
-        length += count as u64;
+        match file.read(&mut chunk) {
+            Ok(0) => return Ok(()),
+            Ok(count) => each(&chunk[..count])?,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(error.into()),
+        }
     }
-    Ok((length, hashers.into_iter().map(Hasher::finish).collect()))
 }
 
 fn check_hex(text: &str, length: usize, kind: &'static str) -> Result<(), LayerError> {

@@ -1,13 +1,12 @@
 //! Decompresses gzip, bzip2, xz and zstd. A file may have several streams, as parallel compressors write it.
 
 use std::fs::File;
-use std::io::{self, BufRead as _, BufReader, Read as _, Write};
+use std::io::{self, BufReader, Write};
 
 use bzip2::bufread::MultiBzDecoder;
 use flate2::bufread::MultiGzDecoder;
 use lzma_rust2::XzReader;
-use ruzstd::decoding::StreamingDecoder;
-use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
+use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge;
 
 use super::{copy, damaged, unsupported};
 use crate::{ApiError, Result};
@@ -36,14 +35,18 @@ impl Compression {
     }
 
     pub(super) fn decompress(self, file: File, output: &mut impl Write) -> Result<()> {
-        let (input, failed) = (BufReader::new(file), |error| self.failed(&error));
+        let (input, failed) = (BufReader::new(file), |error: io::Error| self.failed(&error));
         match self {
             Self::Gzip => copy(MultiGzDecoder::new(input), output, failed).map(drop),
             Self::Bzip2 => copy(MultiBzDecoder::new(input), output, failed).map(drop),
             Self::Xz => {
                 copy(XzReader::new_mem_limit(input, true, MAX_WINDOW_KIB), output, failed).map(drop)
             }
-            Self::Zstd => decompress_zstd(input, output),
+            Self::Zstd => {
+                let mut decoder = zstd::Decoder::with_buffer(input).map_err(failed)?;
+                decoder.window_log_max((MAX_WINDOW_KIB << 10).ilog2()).map_err(failed)?;
+                copy(decoder, output, failed).map(drop)
+            }
         }
     }
 
@@ -54,7 +57,7 @@ impl Compression {
             Self::Xz => "xz",
             Self::Zstd => "zstd",
         };
-        if error.kind() != io::ErrorKind::OutOfMemory {
+        if !is_window_too_large(error) {
             return damaged(name, error);
         }
         let what = format!("compressed with a window of more than {} MiB", MAX_WINDOW_KIB >> 10);
@@ -63,32 +66,8 @@ impl Compression {
     }
 }
 
-/// The library reads one frame, and leaves the comparison of its checksum to the caller.
-fn decompress_zstd(mut input: BufReader<File>, output: &mut impl Write) -> Result<()> {
-    let failed = |error: io::Error| Compression::Zstd.failed(&error);
-    let window = u64::from(MAX_WINDOW_KIB) << 10;
-    while !input.fill_buf().map_err(failed)?.is_empty() {
-        let skipped = match StreamingDecoder::new_with_max_window_size(&mut input, window) {
-            Ok(mut frame) => {
-                copy(&mut frame, output, failed)?;
-                let stated = frame.decoder.get_checksum_from_data();
-                if stated.is_some() && stated != frame.decoder.get_calculated_checksum() {
-                    return Err(failed(io::Error::other("checksum mismatch")));
-                }
-                continue;
-            }
-            Err(FrameDecoderError::ReadFrameHeaderError(ReadFrameHeaderError::SkipFrame {
-                length,
-                ..
-            })) => u64::from(length),
-            Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
-                return Err(failed(io::ErrorKind::OutOfMemory.into()));
-            }
-            Err(error) => return Err(failed(io::Error::other(error))),
-        };
-        if copy((&mut input).take(skipped), &mut io::sink(), failed)? < skipped {
-            return Err(failed(io::ErrorKind::UnexpectedEof.into()));
-        }
-    }
-    Ok(())
+fn is_window_too_large(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<zstd::Error>());
+    error.kind() == io::ErrorKind::OutOfMemory
+        || cause.is_some_and(|cause| cause.is(ZSTD_error_frameParameter_windowTooLarge))
 }
