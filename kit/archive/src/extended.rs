@@ -5,13 +5,13 @@ use std::ffi::OsStr;
 use std::fs::File;
 use std::io::{self, Read};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 
 use crate::walk::path_of;
-use crate::{BLOCK, invalid};
+use crate::{BLOCK, MAX_PATH, as_path, invalid};
 
 const XATTR: &[u8] = b"SCHILY.xattr.";
 const ACLS: [&str; 2] = ["system.posix_acl_access", "system.posix_acl_default"];
@@ -114,11 +114,7 @@ impl Extended {
 
     /// Parses the content of a PAX header. Records that would be ignored are refused.
     pub fn parse(content: &mut dyn Read) -> io::Result<Self> {
-        let mut records = Vec::new();
-        content.take(MAX_RECORDS + 1).read_to_end(&mut records)?;
-        if records.len() as u64 > MAX_RECORDS {
-            return Err(invalid("the PAX header is too long"));
-        }
+        let records = read_records(content)?;
         let (mut rest, mut extended) = (&records[..], Self::default());
         while !rest.is_empty() {
             let (key, value) =
@@ -175,6 +171,45 @@ impl Extended {
         };
         Ok((size, numbers[1..].chunks_exact(2).map(extent).collect::<io::Result<_>>()?))
     }
+}
+
+/// The PAX records that replace fields of the next header. Other programs write them for long names.
+#[derive(Default)]
+pub(crate) struct Overrides {
+    pub(crate) path: Option<PathBuf>,
+    pub(crate) link: Option<PathBuf>,
+    pub(crate) size: Option<u64>,
+}
+
+impl Overrides {
+    /// Parses the content of a PAX header. Other records are ignored.
+    pub(crate) fn parse(content: &mut dyn Read) -> io::Result<Self> {
+        let records = read_records(content)?;
+        let (mut rest, mut overrides) = (&records[..], Self::default());
+        while !rest.is_empty() {
+            let (key, value) =
+                next_record(&mut rest).ok_or_else(|| invalid("invalid PAX record"))?;
+            match key {
+                b"path" | b"linkpath" if value.len() > MAX_PATH => {
+                    return Err(invalid(format!("a name is longer than {MAX_PATH} bytes")));
+                }
+                b"path" => overrides.path = Some(as_path(value).to_owned()),
+                b"linkpath" => overrides.link = Some(as_path(value).to_owned()),
+                b"size" => overrides.size = Some(number(value)?),
+                _ => {}
+            }
+        }
+        Ok(overrides)
+    }
+}
+
+fn read_records(content: &mut dyn Read) -> io::Result<Vec<u8>> {
+    let mut records = Vec::new();
+    content.take(MAX_RECORDS + 1).read_to_end(&mut records)?;
+    if records.len() as u64 > MAX_RECORDS {
+        return Err(invalid("the PAX header is too long"));
+    }
+    Ok(records)
 }
 
 /// The start of a sparse file's entry. GNU tar takes the size from its last extent, so that one is empty.

@@ -17,6 +17,8 @@ mod read;
 #[cfg(target_os = "linux")]
 mod sqlite;
 #[cfg(target_os = "linux")]
+mod unpack;
+#[cfg(target_os = "linux")]
 mod walk;
 mod write;
 
@@ -36,6 +38,7 @@ pub use {
     pack::{SPARSE_ALLOWANCE, open_source, pack},
     read::locate,
     sqlite::Scratch,
+    unpack::{Limits, Links, UnpackError, unpack},
 };
 
 /// The longest path and link target, as in Linux.

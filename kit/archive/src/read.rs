@@ -79,12 +79,17 @@ fn read_long_name(entry: &mut impl Read) -> io::Result<Vec<u8>> {
     Ok(name)
 }
 
+/// Whether a path is relative and contains no `..`.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_inside(path: &Path) -> bool {
+    path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
+}
+
 /// The directory that contains `path`, and the name in it. No symbolic link is followed, and `root` is never left.
 #[cfg(target_os = "linux")]
 pub fn locate<'a>(root: &File, path: &'a Path) -> io::Result<(File, &'a OsStr)> {
-    let is_inside =
-        path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
-    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| is_inside) else {
+    let Some((parent, name)) = path.parent().zip(path.file_name()).filter(|_| is_inside(path))
+    else {
         return Err(invalid(format!("{path:?} is not a path inside the destination")));
     };
     let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };

@@ -6,7 +6,8 @@ use std::io::{self, BufRead as _, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-use crate::archive::{self, Limits, Links};
+use kit_archive::{Limits, Links, UnpackError};
+
 use crate::config::User;
 use crate::context::{Build, blocking};
 use crate::delta::{Header, Snapshot};
@@ -14,8 +15,6 @@ use crate::error::BuildError;
 use crate::pack::{self, TimestampPolicy, Tree};
 
 const LIMITS: Limits = Limits { bytes: 8 << 30, entries: 2_000_000 };
-/// The maximum padding after the end of an archive.
-const PADDING: u64 = 1 << 20;
 /// The delta's name, below the complete archive's so that it is deleted with it. Its ending keeps it private and out of
 /// backups.
 const DELTA: &str = "/delta-cache.tgz";
@@ -139,18 +138,17 @@ async fn save_delta(
 
 /// Unpacks the archive that starts at the file's current position.
 fn unpack(mut archive: File, cache: &Path) -> Result<(), String> {
-    let run = || -> io::Result<Result<(), archive::ArchiveError>> {
+    let run = || -> io::Result<Result<(), UnpackError>> {
         let program = Compression::detect(&mut archive)?.program();
         let mut unpacking = filter(program, &["-dc"], archive.into(), Stdio::piped())?;
         let mut tar = unpacking.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?;
-        let unpacked = archive::unpack(&mut tar, cache, LIMITS, Links::Anywhere);
+        let unpacked = kit_archive::unpack(&mut tar, cache, LIMITS, Links::Anywhere);
         if unpacked.is_err() {
             drop(unpacking.kill());
             unpacking.wait()?;
             return Ok(unpacked);
         }
-        // Drain the padding: only the decompressor's exit status shows whether the file is complete.
-        io::copy(&mut tar.take(PADDING), &mut io::sink())?;
+        // Only the decompressor's exit status shows whether the file is intact.
         let status = unpacking.wait()?;
         if status.success() {
             Ok(unpacked)

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use kit_archive::UnpackError;
 use kit_units::Bytes;
 
-use crate::archive::ArchiveError;
 use crate::contents::Contents;
 use crate::process::ExitInfo;
 
@@ -104,8 +104,8 @@ impl BuildError {
     }
 }
 
-impl From<ArchiveError> for BuildError {
-    fn from(error: ArchiveError) -> Self {
+impl From<UnpackError> for BuildError {
+    fn from(error: UnpackError) -> Self {
         Self::Source(Box::new(error))
     }
 }

@@ -5,7 +5,6 @@
 
 mod agent;
 mod architecture;
-mod archive;
 mod build;
 mod buildpack;
 mod cache;

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 
 use controller_api::PROJECT_PATH;
+use kit_archive::{Limits, Links};
 
-use crate::archive::{self, Limits, Links};
 use crate::contents::Contents;
 use crate::context::{Build, blocking};
 use crate::error::BuildError;
@@ -46,7 +46,7 @@ pub(crate) async fn unpack(
     build.stage.set("reading the source");
     let layout = build.layout.clone();
     blocking(move || {
-        archive::unpack(source, &layout.app, LIMITS, Links::Inside)?;
+        kit_archive::unpack(source, &layout.app, LIMITS, Links::Inside)?;
         layout.take_environment().map_err(BuildError::io("cannot read the app's environment"))?;
         let source = layout.app.canonicalize().and_then(|source| layout.chown_tree(&source));
         source.map_err(BuildError::io("cannot change the owner of the source"))
