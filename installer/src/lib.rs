@@ -16,13 +16,10 @@ use std::path::Path;
 use host_api::NetworkConflict;
 use netplan::Block;
 
+pub use host_api::{CONFIG_FILE, DATA_DIR};
 pub use install::BACKUP_DIR;
 pub use service::{machine_is_stopping, report_alive};
 
-/// The daemon's configuration file.
-pub const CONFIG_FILE: &str = "/etc/flynn/host.json";
-/// The daemon's default data directory.
-pub const DATA_DIR: &str = "/var/lib/flynn";
 /// The daemon's exit status after a failure that a restart cannot fix: `EX_CONFIG` of sysexits.h.
 const PERMANENT_FAILURE: u8 = 78;
 /// The variable that `flynn-host watch` sets for its daemon.

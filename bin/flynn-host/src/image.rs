@@ -1,19 +1,16 @@
 //! `flynn-host image`: manages this host's image store, also while the daemon is running.
 
-mod built;
 mod pull;
 
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use host::commands::{LOCAL_URL, built_images};
 use host_image::{Form, Image, Images, LayerStore, import};
 use kit_terminal::Table;
-use operator::{hinted, is_container_image, stdout};
+use operator::{BUILD_IMAGES, hinted, is_container_image, stdout};
 
 pub(crate) use self::pull::pull;
-
-/// The default host API URL in an image's artifact.
-pub(crate) const LOCAL_URL: &str = "http://127.0.0.1:1113";
 
 #[derive(Debug, Args)]
 pub(crate) struct ImageArgs {
@@ -104,5 +101,6 @@ pub(crate) async fn run(args: ImageArgs) -> anyhow::Result<()> {
 pub(crate) async fn import_all(data_dir: &Path, from: &Path, url: &str) -> anyhow::Result<()> {
     let images = Images::open(data_dir.join("images.json"));
     let store = LayerStore::open(data_dir.join("layers"), Form::Squashfs)?;
-    built::import_all(from, &data_dir.join("imported.json"), &store, &images, url).await
+    let record = data_dir.join("imported.json");
+    built_images::import_all(from, &record, &store, &images, url, &BUILD_IMAGES).await
 }

@@ -1,19 +1,17 @@
 //! `flynn-host`: parses the command line and dispatches. Installation and updates are in the crate `installer`,
-//! cluster-wide commands in `operator`.
+//! cluster-wide commands in `operator`, and the daemon in `host`.
 
-mod daemon;
-mod disk;
 mod image;
+mod installation;
 #[cfg(test)]
 mod reference;
-mod startup;
-mod teardown;
 
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
 use clap::{Args, Parser, Subcommand};
+use host::commands::{LOCAL_URL, Permanent, daemon, disk, teardown};
 use installer::{admin_cli, init, install, join, start, update, watch};
 use operator::{Target, stdout};
 
@@ -86,9 +84,7 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(error) => {
             let (error, code) = match error.downcast() {
-                Ok(startup::Permanent(error)) => {
-                    (error, installer::permanent_failure_status().into())
-                }
+                Ok(Permanent(error)) => (error, installer::permanent_failure_status().into()),
                 Err(error) => (error, ExitCode::FAILURE),
             };
             // Nothing can be done when standard error is closed.
@@ -101,7 +97,7 @@ fn main() -> ExitCode {
 fn dispatch(cli: Cli) -> anyhow::Result<ExitCode> {
     if let Command::Daemon(args) = cli.command {
         // Before any thread exists: it enters a mount namespace.
-        return daemon::run(*args).map(|()| ExitCode::SUCCESS);
+        return daemon::run::<installation::ThisMachine>(*args).map(|()| ExitCode::SUCCESS);
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let code = runtime.block_on(run(cli));
@@ -136,15 +132,18 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Watch(args) => return watch::run(args).await,
         Command::Start(args) => start::run(args).await?,
         Command::Image(args) => image::run(args).await?,
-        Command::Disk(args) => disk::run(args).await?,
-        Command::Teardown(args) => teardown::run(args).await?,
+        Command::Disk(args) => disk::run(args, installer::BACKUP_DIR).await?,
+        Command::Teardown(args) => {
+            start::stop(&args.data_dir).await?;
+            teardown::run(args).await?;
+        }
         Command::Version(args) => stdout(&format!("{}\n", version(args.release))),
     }
     Ok(ExitCode::SUCCESS)
 }
 
 async fn import_images(data_dir: &Path, from: &Path) -> anyhow::Result<()> {
-    image::import_all(data_dir, from, image::LOCAL_URL).await
+    image::import_all(data_dir, from, LOCAL_URL).await
 }
 
 async fn find_conflicts(

@@ -35,3 +35,8 @@ fn command_reference_is_current() {
         "docs/reference/flynn-host.md is stale: run `UPDATE_DOCS=1 cargo test -p flynn-host reference`"
     );
 }
+
+#[test]
+fn the_arguments_are_consistent() {
+    crate::Cli::command().debug_assert();
+}

@@ -5,6 +5,7 @@
 
 #[cfg(any(windows, test))]
 mod lossy;
+mod report;
 mod table;
 mod text;
 #[cfg(unix)]
@@ -12,6 +13,7 @@ mod unix;
 #[cfg(windows)]
 mod windows;
 
+pub use report::{format_error, hinted, stdout};
 pub use table::Table;
 pub use text::{printable, printable_line, without_colors};
 #[cfg(unix)]

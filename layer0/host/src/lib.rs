@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod attaches;
+pub mod commands;
 mod config;
 mod cpu_weights;
 mod credential;

@@ -6,11 +6,10 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use cli::{ContainerImage, Environment};
+use host::commands::LOCAL_URL;
 use host_image::{Form, Image, Images, Layer, LayerStore};
 use kit_artifact::{HashAlgorithm, Hashes};
 use kit_oci::Digest;
-
-use super::LOCAL_URL;
 
 /// Metadata of a manifest: the digest of the container image that it was converted from.
 const META_DIGEST: &str = "image.digest";

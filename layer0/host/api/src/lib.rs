@@ -107,6 +107,11 @@ pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};
 pub use volume_move::{MovedVolume, VolumeCopy, VolumeCopyProgress, VolumeMove, VolumeMoveState};
 pub use volume_warnings::{WarningReader, WarningWriter};
 
+/// The daemon's configuration file.
+pub const CONFIG_FILE: &str = "/etc/flynn/host.json";
+/// The daemon's default data directory.
+pub const DATA_DIR: &str = "/var/lib/flynn";
+
 /// The refusal of a second client that attaches to a job. Attach errors have no code, so this text is part of the
 /// protocol.
 pub const ALREADY_ATTACHED: &str = "host: job is attached";

@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use clap::Args;
-use host::{Removals, Removed, disk_use};
 use host_api::{ActiveJob, HostClient};
 use host_image::{Form, Images, LayerStore, Watermark};
-use kit_terminal::Table;
+use kit_terminal::{Table, stdout};
 use kit_units::Bytes;
-use operator::stdout;
+
+use crate::{Removals, Removed, disk_use};
 
 /// Job metadata key of the app name.
 const APP_NAME: &str = "flynn-controller.app_name";
@@ -22,9 +22,9 @@ const DATABASE: &str = "flynn-database";
 const SHOWN: usize = 20;
 
 #[derive(Debug, Args)]
-pub(crate) struct DiskArgs {
+pub struct DiskArgs {
     /// The daemon's data directory.
-    #[arg(long, default_value = installer::DATA_DIR)]
+    #[arg(long, default_value = host_api::DATA_DIR)]
     data_dir: PathBuf,
 }
 
@@ -35,7 +35,7 @@ struct Use {
     what: String,
 }
 
-pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
+pub async fn run(args: DiskArgs, backup_dir: &str) -> anyhow::Result<()> {
     let dir = args.data_dir;
     let disk =
         rustix::fs::statvfs(&dir).with_context(|| format!("cannot read {}", dir.display()))?;
@@ -52,7 +52,7 @@ pub(crate) async fn run(args: DiskArgs) -> anyhow::Result<()> {
         uses.push(Use { size: disk_use(&dir.join(name)), what: what.to_owned() });
     }
     for (path, what) in
-        [(installer::BACKUP_DIR, "nightly backups"), ("/usr/share/flynn", "the package's images")]
+        [(backup_dir, "nightly backups"), ("/usr/share/flynn", "the package's images")]
     {
         uses.push(Use { size: disk_use(Path::new(path)), what: format!("{what}, in {path}") });
     }
@@ -84,7 +84,7 @@ fn removed(all: &Removed) -> String {
 
 /// The host's jobs; empty if the daemon is not running.
 async fn jobs() -> Vec<ActiveJob> {
-    let Ok(client) = HostClient::new(crate::image::LOCAL_URL) else { return Vec::new() };
+    let Ok(client) = HostClient::new(super::LOCAL_URL) else { return Vec::new() };
     client.jobs().await.map(|jobs| jobs.into_values().collect()).unwrap_or_default()
 }
 

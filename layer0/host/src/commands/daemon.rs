@@ -1,25 +1,42 @@
 //! `flynn-host daemon`: configures the daemon from flags and the configuration file, and runs it.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::Context as _;
 use clap::{Args, FromArgMatches as _};
-use installer::{CONFIG_FILE, DATA_DIR};
+use host_api::{CONFIG_FILE, DATA_DIR};
 use kit_ids::HostId;
 use kit_tasks::Tasks;
 use serde::Deserialize;
 
-use crate::startup::{self, permanent};
+use super::startup::{self, permanent};
 
 /// Services that builds use, each build with its own token.
 const BUILD_SERVICES: [&str; 3] = ["blobstore", "controller", "registry"];
 
+/// What the daemon needs from the crates `installer` and `operator`. The executable provides it, because they know
+/// layer 1.
+pub trait Installation {
+    const VERSION: &'static str;
+
+    /// The error for `--discovery`.
+    fn no_discovery_server() -> anyhow::Error;
+    /// Fails if a daemon has run in this directory, and its state is not there now.
+    fn check_data_dir(data_dir: &Path) -> anyhow::Result<()>;
+    /// Makes later starts depend on this directory.
+    fn require_data_dir(data_dir: &Path) -> impl Future<Output = anyhow::Result<()>>;
+    /// Runs for as long as the daemon serves.
+    fn run_background_tasks(data_dir: &Path) -> impl Future<Output = Infallible>;
+    fn machine_is_stopping() -> impl Future<Output = bool>;
+}
+
 #[derive(Debug, Args)]
 #[command(args_override_self = true)]
-pub(crate) struct DaemonArgs {
+pub struct DaemonArgs {
     /// Port of the host API.
     #[arg(long, default_value_t = host_api::PORT)]
     http_port: u16,
@@ -97,7 +114,7 @@ pub(crate) struct DaemonArgs {
     #[arg(long, default_value_t = 4)]
     max_job_concurrency: usize,
     /// CPU shares of the partitions.
-    #[arg(long, default_value = host::DEFAULT_PARTITIONS)]
+    #[arg(long, default_value = crate::DEFAULT_PARTITIONS)]
     partitions: String,
     /// Only run the probes of the kernel, for the installer.
     #[arg(long, hide = true)]
@@ -112,7 +129,7 @@ struct ConfigFile {
 }
 
 /// Runs the daemon until it gets SIGTERM or SIGINT. Must be called while the process has one thread.
-pub(crate) fn run(args: DaemonArgs) -> anyhow::Result<()> {
+pub fn run<I: Installation>(args: DaemonArgs) -> anyhow::Result<()> {
     // Without systemd, the operator's umask is inherited, and a strict one would lock jobs out of their volumes.
     rustix::process::umask(rustix::fs::Mode::from_raw_mode(0o022));
     if args.probe {
@@ -120,10 +137,10 @@ pub(crate) fn run(args: DaemonArgs) -> anyhow::Result<()> {
     }
     let (args, flags) = with_config_file(args)?;
     if args.discovery.is_some() {
-        return Err(permanent(operator::no_discovery_server()));
+        return Err(permanent(I::no_discovery_server()));
     }
     // Before the namespace is pinned, in which a disk that is mounted later would not appear.
-    installer::data_dir::check(&args.data_dir).map_err(permanent)?;
+    I::check_data_dir(&args.data_dir).map_err(permanent)?;
     std::fs::create_dir_all(&args.data_dir).context("cannot create the data directory")?;
     let pin = args.data_dir.join("ns").join("mnt");
     if let Some(parent) = pin.parent() {
@@ -132,35 +149,35 @@ pub(crate) fn run(args: DaemonArgs) -> anyhow::Result<()> {
     host_container::enter_pinned_mount_namespace(&pin)
         .context("cannot enter the mount namespace")?;
     let (form, isolation) = startup::probe(&args.data_dir)?;
-    let config = host::Config { flags, isolation, ..config(&args)? };
-    let machine = host::Machine::detect(config.external_ip);
+    let config = crate::Config { flags, isolation, ..config(&args, I::VERSION)? };
+    let machine = crate::Machine::detect(config.external_ip);
     startup::check_machine(&machine, &args.data_dir)?;
     let network = network_config(&args, &config)?;
     kit_allocator::limit_arenas();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(serve(config, &machine, network, form, args.force))
+    runtime.block_on(serve::<I>(config, &machine, network, form, args.force))
 }
 
-async fn serve(
-    config: host::Config,
-    machine: &host::Machine,
+async fn serve<I: Installation>(
+    config: crate::Config,
+    machine: &crate::Machine,
     network: host_network::Config,
     form: host_image::Form,
     force: bool,
 ) -> anyhow::Result<()> {
     let tasks = Tasks::root("flynn-host");
     tasks.spawn_until_stop("trim memory", kit_allocator::keep_trimming());
-    let network = host::open_network(network).await.context("cannot open the network")?;
-    let launcher = Arc::new(host::ExecLauncher { init_binary: config.init_binary.clone() });
+    let network = crate::open_network(network).await.context("cannot open the network")?;
+    let launcher = Arc::new(crate::ExecLauncher { init_binary: config.init_binary.clone() });
     let clock = Arc::new(kit_clock::SystemClock::start());
-    let deps = host::Deps { network, launcher, clock, tasks, form };
+    let deps = crate::Deps { network, launcher, clock, tasks, form };
     let (data_dir, id) = (config.data_dir.clone(), config.id.clone());
-    let daemon = host::start(config, deps).await?;
+    let daemon = crate::start(config, deps).await?;
     // Only now is this the directory's only daemon. It must also run on a full disk.
     if let Err(error) = machine.store(&data_dir, &id) {
         tracing::warn!(%error, "cannot store the host's ID");
     }
-    if let Err(error) = installer::data_dir::require(&data_dir).await {
+    if let Err(error) = I::require_data_dir(&data_dir).await {
         tracing::warn!("later starts may not wait for the data directory: {error:#}");
     }
     if force {
@@ -168,11 +185,10 @@ async fn serve(
     }
     // After SIGTERM, jobs keep running and the next daemon adopts them. Ctrl-C stops them too.
     tokio::select! {
-        never = installer::report_alive() => match never {},
-        never = installer::join::keep_growing(&data_dir) => match never {},
+        never = I::run_background_tasks(&data_dir) => match never {},
         received = terminate() => {
             received?;
-            if daemon.holds_floating_ip() && installer::machine_is_stopping().await {
+            if daemon.holds_floating_ip() && I::machine_is_stopping().await {
                 daemon.release_floating_ip().await;
             }
         }
@@ -220,7 +236,7 @@ fn with_config_file(args: DaemonArgs) -> anyhow::Result<(DaemonArgs, Vec<String>
 }
 
 /// The hosts in the configuration file, including this one; empty if it is missing or unreadable.
-pub(crate) fn configured_hosts() -> Vec<Ipv4Addr> {
+pub fn configured_hosts() -> Vec<Ipv4Addr> {
     let path = std::env::var("FLYNN_HOST_CONFIG").unwrap_or_else(|_| CONFIG_FILE.to_owned());
     let file = std::fs::read(path).ok();
     let file: Option<ConfigFile> = file.and_then(|text| serde_json::from_slice(&text).ok());
@@ -231,7 +247,7 @@ pub(crate) fn configured_hosts() -> Vec<Ipv4Addr> {
 }
 
 /// The ID that a daemon with these arguments would have.
-pub(crate) fn identify(args: &[String], data_dir: &Path) -> anyhow::Result<HostId> {
+pub fn identify(args: &[String], data_dir: &Path) -> anyhow::Result<HostId> {
     let command = DaemonArgs::augment_args(clap::Command::new("daemon")).no_binary_name(true);
     let matches = command.try_get_matches_from(args).context("invalid arguments for the daemon")?;
     let id = startup::host_id(DaemonArgs::from_arg_matches(&matches)?.id.as_deref(), data_dir);
@@ -240,7 +256,7 @@ pub(crate) fn identify(args: &[String], data_dir: &Path) -> anyhow::Result<HostI
 }
 
 /// A new WireGuard private key, and the entry that a daemon with these arguments would have.
-pub(crate) async fn create_key(
+pub async fn create_key(
     args: &[String],
     address: Ipv4Addr,
 ) -> anyhow::Result<(String, host_api::Peer)> {
@@ -259,7 +275,7 @@ fn wireguard_config(args: &DaemonArgs) -> host_network::WireGuardConfig {
     }
 }
 
-fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
+fn config(args: &DaemonArgs, version: &str) -> anyhow::Result<crate::Config> {
     let external_ip = match args.external_ip {
         Some(ip) => ip,
         None => host_network::outward_address()
@@ -270,24 +286,24 @@ fn config(args: &DaemonArgs) -> anyhow::Result<host::Config> {
     if probe.is_err_and(|error| error.kind() == std::io::ErrorKind::AddrNotAvailable) {
         let message = format!("no interface of this machine has the address {listen_ip}");
         let hint = "behind NAT, as in most clouds, omit --external-ip or set the private address";
-        return Err(operator::hinted(message, hint));
+        return Err(kit_terminal::hinted(message, hint));
     }
     let mut listen = vec![SocketAddr::new(IpAddr::V4(listen_ip), args.http_port)];
     if !listen_ip.is_loopback() && !listen_ip.is_unspecified() {
         listen.push(SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), args.http_port));
     }
     let id = startup::host_id(args.id.as_deref(), &args.data_dir)?;
-    let defaults = host::Config::new(id, external_ip, args.data_dir.clone());
-    Ok(host::Config {
+    let defaults = crate::Config::new(id, external_ip, args.data_dir.clone());
+    Ok(crate::Config {
         listen,
         log_dir: args.log_dir.clone().unwrap_or_else(|| args.data_dir.join("logs")),
         cgroup_prefix: args.cgroup_prefix.clone(),
         init_binary: args.flynn_init.clone().map_or_else(supervisor, Ok)?,
-        partitions: host::parse_partitions(&args.partitions)?,
+        partitions: crate::parse_partitions(&args.partitions)?,
         max_job_concurrency: args.max_job_concurrency,
         peer_ips: args.peer_ips.clone(),
         tags: host_api::parse_tags(&args.tags),
-        version: crate::version(false).to_owned(),
+        version: version.to_owned(),
         installer: Some(std::env::current_exe()?),
         resurrect: !args.no_resurrect,
         background_services: BUILD_SERVICES.map(str::to_owned).into(),
@@ -305,7 +321,7 @@ fn supervisor() -> anyhow::Result<PathBuf> {
 
 fn network_config(
     args: &DaemonArgs,
-    config: &host::Config,
+    config: &crate::Config,
 ) -> anyhow::Result<host_network::Config> {
     let defaults = host_network::Config::new(args.data_dir.join("network"), config.external_ip);
     Ok(host_network::Config {
@@ -328,7 +344,6 @@ fn network_config(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use clap::CommandFactory as _;
 
     #[test]
     fn later_arguments_win() {
@@ -336,6 +351,5 @@ mod tests {
         let args = ["--id", "a", "--tags", "x=y", "--id", "b"];
         let args = DaemonArgs::from_arg_matches(&command.get_matches_from(args)).unwrap();
         assert_eq!((args.id.as_deref(), args.tags.as_str()), (Some("b"), "x=y"));
-        crate::Cli::command().debug_assert();
     }
 }

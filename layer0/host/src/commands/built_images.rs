@@ -11,9 +11,8 @@ use anyhow::Context as _;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use host_image::{Image, Images, Layer, LayerStore, import};
 use kit_artifact::Architecture;
+use kit_terminal::stdout;
 use serde::{Deserialize, Serialize};
-
-use operator::{BUILD_IMAGES, stdout};
 
 /// Layers imported concurrently, so that one is read while another is hashed.
 const CONCURRENT_IMPORTS: usize = 2;
@@ -41,19 +40,20 @@ struct SourceFile {
     inode: u64,
 }
 
-/// Imports new and changed images.
-pub(super) async fn import_all(
+/// Imports new and changed images. The lower layers of `build_images` are in a package that may be missing.
+pub async fn import_all(
     dir: &Path,
     record: &Path,
     store: &LayerStore,
     images: &Images,
     url: &str,
+    build_images: &[&str],
 ) -> anyhow::Result<()> {
     let (mut known, mut copied) = (read_record(record), BTreeMap::new());
     for mut built in list(dir)? {
         let mut below = Vec::new();
         let is_incomplete = !built.layers.iter().all(|path| path.exists());
-        if is_incomplete && BUILD_IMAGES.contains(&built.name.as_str()) {
+        if is_incomplete && build_images.contains(&built.name.as_str()) {
             let Some(debian) = previous_debian_layers(images, &built.name)? else { continue };
             below = debian;
             built.layers.drain(..built.layers.len() - 1);
@@ -197,7 +197,8 @@ mod tests {
         let store = LayerStore::open(dir.path().join("layers"), Form::Squashfs).unwrap();
         let images = Images::open(dir.path().join("images.json"));
         let record = dir.path().join("imported.json");
-        let import = || import_all(&built, &record, &store, &images, "http://host");
+        let import =
+            || import_all(&built, &record, &store, &images, "http://host", &["stack-build"]);
         let file = || {
             let image = images.get("stack-run").unwrap().unwrap();
             store.file(&image.layers().unwrap()[0].key().unwrap())
@@ -236,7 +237,9 @@ mod tests {
             let text = serde_json::json!({"name": "stack-build", "layers": layers}).to_string();
             fs::write(built.join("a.json"), text).unwrap();
             fs::write(built.join(installed), installed).unwrap();
-            import_all(&built, &record, &store, &images, "http://host").await.unwrap();
+            import_all(&built, &record, &store, &images, "http://host", &["stack-build"])
+                .await
+                .unwrap();
             let layers = images.get("stack-build").unwrap().map(|image| image.layers().unwrap());
             let read = |layer: &Layer| fs::read_to_string(store.file(&layer.key().unwrap()));
             let texts: Vec<_> = layers.iter().flatten().map(|it| read(it).unwrap()).collect();

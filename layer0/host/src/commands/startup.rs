@@ -4,11 +4,12 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
-use host::{IdentityError, Machine};
 use host_api::Isolation;
 use host_image::Form;
 use kit_ids::HostId;
-use operator::hinted;
+use kit_terminal::hinted;
+
+use crate::{IdentityError, Machine};
 
 const KERNEL_HINT: &str = "Flynn requires Linux 5.19 or newer with user namespaces, and a data directory on ext4, XFS \
     or Btrfs; on Ubuntu 22.04, run `apt-get install linux-generic-hwe-22.04` and reboot";
@@ -17,7 +18,7 @@ const PROBE_SPACE: u64 = 16 << 20;
 
 /// An error that only the operator can fix, so that restarting the daemon is pointless.
 #[derive(Debug)]
-pub(crate) struct Permanent(pub(crate) anyhow::Error);
+pub struct Permanent(pub anyhow::Error);
 
 impl fmt::Display for Permanent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -31,7 +32,7 @@ pub(crate) fn permanent(error: anyhow::Error) -> anyhow::Error {
 
 /// Fails unless jobs can run from this directory. Must be called while the process has one thread.
 pub(crate) fn probe(data_dir: &Path) -> anyhow::Result<(Form, Isolation)> {
-    let (form, isolation) = host::probe(data_dir).context("cannot probe the kernel")?;
+    let (form, isolation) = crate::probe(data_dir).context("cannot probe the kernel")?;
     if isolation.userns != "off" {
         return Ok((form, isolation));
     }
@@ -44,7 +45,7 @@ pub(crate) fn probe(data_dir: &Path) -> anyhow::Result<(Form, Isolation)> {
     let message = format!("user namespaces are unavailable: {}", isolation.reason);
     let error = hinted(message, KERNEL_HINT);
     // Where the probes have passed before, the cause may be temporary, such as a lack of memory.
-    let has_run = data_dir.join(installer::data_dir::STATE_FILE).exists();
+    let has_run = data_dir.join("host.redb").exists();
     Err(if has_run { error } else { permanent(error) })
 }
 
@@ -63,7 +64,7 @@ pub(crate) fn host_id(given: Option<&str>, data_dir: &Path) -> anyhow::Result<Ho
         }
         return id.parse::<HostId>().map_err(|error| permanent(error.into()));
     }
-    if let Some(id) = host::stored_id(data_dir).map_err(explain)? {
+    if let Some(id) = crate::stored_id(data_dir).map_err(explain)? {
         return Ok(id);
     }
     let name = rustix::system::uname();
@@ -99,7 +100,7 @@ mod tests {
     use super::*;
 
     fn permanent_message(error: anyhow::Error) -> String {
-        operator::format_error(&error.downcast::<Permanent>().unwrap().0)
+        kit_terminal::format_error(&error.downcast::<Permanent>().unwrap().0)
     }
 
     #[test]

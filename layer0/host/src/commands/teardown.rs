@@ -1,4 +1,4 @@
-//! `flynn-host teardown`: stops the daemon and its jobs, and removes its cgroups, network and mounts. Data is kept.
+//! `flynn-host teardown`: stops the jobs of a stopped daemon, and removes its cgroups, network and mounts. Data is kept.
 
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
@@ -12,10 +12,10 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Arguments of `teardown`. They must match the daemon's.
 #[derive(Debug, Args)]
-pub(crate) struct TeardownArgs {
+pub struct TeardownArgs {
     /// Directory for state, layers, volumes and scratch disks.
-    #[arg(long, default_value = installer::DATA_DIR)]
-    data_dir: PathBuf,
+    #[arg(long, default_value = host_api::DATA_DIR)]
+    pub data_dir: PathBuf,
     /// Name of the network bridge for jobs.
     #[arg(long, default_value = "flynnbr0")]
     bridge_name: String,
@@ -27,9 +27,8 @@ pub(crate) struct TeardownArgs {
     cgroup_prefix: String,
 }
 
-/// Stops the daemon and remaining processes, then removes cgroups, links, firewall rules and mounts.
-pub(crate) async fn run(args: TeardownArgs) -> anyhow::Result<()> {
-    installer::start::stop(&args.data_dir).await?;
+/// Kills the remaining processes, then removes cgroups, links, firewall rules and mounts. Stop the daemon first.
+pub async fn run(args: TeardownArgs) -> anyhow::Result<()> {
     let cgroups = host_container::Cgroups::detect().context("cannot find the cgroups")?;
     let prefix = args.cgroup_prefix.clone();
     let sweep = tokio::task::spawn_blocking(move || cgroups.sweep(&prefix, TIMEOUT)).await?;
