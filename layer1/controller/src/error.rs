@@ -9,7 +9,7 @@ pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Why a request failed.
 #[derive(Debug)]
-pub(crate) enum Error {
+pub enum Error {
     /// An object named by the path does not exist: 404 without a body, by which clients recognize it.
     NotFound,
     /// An error with code and message.
@@ -49,7 +49,7 @@ impl Error {
     }
 
     /// The message without its code. The causes are in the log.
-    pub(crate) fn message(&self) -> &str {
+    pub fn message(&self) -> &str {
         match self {
             Self::NotFound => "object not found",
             Self::Api(error) => &error.message,

@@ -23,6 +23,8 @@ pub use config::{
 };
 pub use integrations::backup::drill::{DrillError, run as run_backup_drill};
 pub use kit_envelope::MasterKey;
+#[doc(hidden)]
+pub use server::internals;
 pub use server::start;
 pub use state::StartError;
 pub use store::MIGRATIONS;

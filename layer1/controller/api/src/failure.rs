@@ -15,8 +15,8 @@ const REPORT_START: &str = "\x1b]flynn-failure;";
 const REPORT_END: char = '\x07';
 /// The limits of a failure's texts, in characters, and of its lists.
 const MAX_SENTENCE: usize = 600;
-const MAX_LINE: usize = 300;
-const MAX_LINES: usize = 24;
+pub const MAX_LINE: usize = 300;
+pub const MAX_LINES: usize = 24;
 const MAX_NAMES: usize = 8;
 
 text_enum! {
@@ -169,28 +169,4 @@ impl Failure {
 
 fn known_or_other<'de, D: serde::Deserializer<'de>>(from: D) -> Result<FailureKind, D::Error> {
     Ok(String::deserialize(from)?.parse().unwrap_or_default())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unknown_kinds_and_fields_are_tolerated() {
-        let failure: Failure =
-            serde_json::from_str(r#"{"kind": "later", "summary": "a", "more": 1}"#).unwrap();
-        assert_eq!(failure, Failure::new(FailureKind::Other, "a", ""));
-    }
-
-    #[test]
-    fn the_last_report_counts_and_is_bounded() {
-        let first = Failure::new(FailureKind::Crash, "forged", "");
-        let mut last = Failure::new(FailureKind::BuildError, "a\x07\nb", "");
-        last.lines = vec!["é".repeat(1000); 100];
-        let stderr = format!("{}text{} !  b\n", first.to_report(), last.to_report());
-        let read = Failure::from_report(&stderr).unwrap();
-        assert_eq!((read.kind, read.summary.as_str()), (FailureKind::BuildError, "a b"));
-        assert_eq!(read.lines, vec!["é".repeat(MAX_LINE); MAX_LINES]);
-        assert_eq!(Failure::from_report("text"), None);
-    }
 }

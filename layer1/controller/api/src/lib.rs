@@ -278,3 +278,12 @@ pub use router_api::{
     AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, MAX_FORMER_DOMAINS,
     ManagedCertificate, Network, PrivateKeyPem, RateLimit, Route, RouteKind, normal_path,
 };
+
+/// Private items that the tests in `tests/api/unit` use. This is not a stable API.
+#[doc(hidden)]
+pub mod internals {
+    pub use crate::client::path::{path, with_query};
+    pub use crate::deployment::grouped;
+    pub use crate::failure::{MAX_LINE, MAX_LINES};
+    pub use crate::restart_after::key;
+}

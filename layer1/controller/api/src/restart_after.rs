@@ -14,7 +14,7 @@ pub const MAX_RESTART_AFTER: Duration = Duration::from_secs(3600);
 /// Job records have no field for the cause of a stop. The scheduler begins [`Job::host_error`] with this text.
 pub const UNHEALTHY_PREFIX: &str = "it failed its health check for ";
 
-fn key(process_type: &str) -> String {
+pub fn key(process_type: &str) -> String {
     format!("{META_RESTART_AFTER}{process_type}")
 }
 
@@ -86,37 +86,5 @@ impl Job {
     /// Why it was stopped, if that was because it failed its health check.
     pub fn unhealthy_reason(&self) -> Option<&str> {
         self.host_error.as_deref().filter(|reason| reason.starts_with(UNHEALTHY_PREFIX))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn only_new_and_changed_checks_get_the_default() {
-        let release = |kind: &str, setting: Option<&str>| -> Release {
-            let web = json!({"ports": [{"service": {"check": {"type": kind}}}]});
-            let mut release: Release =
-                serde_json::from_value(json!({"processes": {"web": web}})).unwrap();
-            release.meta.extend(setting.map(|setting| (key("web"), setting.to_owned())));
-            release
-        };
-        for (before, after, setting, want) in [
-            ("tcp", "http", None, Some("60")),
-            ("tcp", "command", None, Some("60")),
-            ("http", "https", None, Some("60")),
-            ("http", "http", None, None),
-            ("", "tcp", None, None),
-            ("http", "command", Some("0"), Some("0")),
-            ("tcp", "tcp", Some("5"), Some("5")),
-            ("http", "tcp", Some("5"), None),
-        ] {
-            let mut new = release(after, setting);
-            new.default_restart_after(&release(before, setting));
-            assert_eq!(new.meta.get(&key("web")).map(String::as_str), want, "{before} {after}");
-        }
     }
 }

@@ -42,22 +42,3 @@ impl fmt::Display for Autoscale {
         write!(f, "{} to {} job{}, at {targets} per job", self.min, self.max, plural(self.max))
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    #[test]
-    fn durations_are_parsed_as_they_are_formatted() {
-        for (text, seconds) in [("10s", 10), ("1m30s", 90), ("2h30m", 9000), ("30d", 2_592_000)] {
-            assert_eq!(parse_duration(text), Some(seconds));
-            assert_eq!(format_duration(Duration::from_secs(seconds.into())), text);
-        }
-        assert_eq!(parse_duration("90"), Some(90));
-        for text in ["", "0", "m", "-5m", "1.5h", "5 m", "5ms", "1w", "50000d"] {
-            assert_eq!(parse_duration(text), None, "{text}");
-        }
-    }
-}

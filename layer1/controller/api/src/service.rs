@@ -41,14 +41,3 @@ pub fn taken_service(error: &ClientError) -> Option<&str> {
     let detail = error.api()?.detail.as_ref()?;
     detail.get("service")?.as_str()
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn two_apps_whose_names_run_together_can_be_told_apart() {
-        assert_eq!(service_name("a", "b-web"), service_name("a-b", "web"));
-        assert_ne!(free_service_name("a", "b-web"), free_service_name("a-b", "web"));
-    }
-}

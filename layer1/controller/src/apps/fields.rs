@@ -90,7 +90,7 @@ pub(crate) fn release(caller: &Caller, release: &Release, current: &Release) -> 
     Ok(())
 }
 
-fn restricted_in_release(release: &Release, current: &Release) -> Option<String> {
+pub fn restricted_in_release(release: &Release, current: &Release) -> Option<String> {
     let Release {
         id,
         meta,
@@ -117,7 +117,7 @@ fn restricted_in_release(release: &Release, current: &Release) -> Option<String>
     })
 }
 
-fn restricted_in_process(
+pub fn restricted_in_process(
     process: &ProcessType,
     before: Option<&ProcessType>,
 ) -> Option<&'static str> {
@@ -165,7 +165,7 @@ fn restricted_in_process(
 }
 
 /// The daemon sends HTTPS checks itself, so path and host must not name another server.
-fn check_port(process: &str, port: &Port) -> Result<()> {
+pub fn check_port(process: &str, port: &Port) -> Result<()> {
     let Port { port: _, proto: _, service } = port;
     let Some(Service { name: _, create: _, check: Some(check) }) = service else { return Ok(()) };
     let HealthCheck {
@@ -201,7 +201,7 @@ pub(crate) fn job(caller: &Caller, job: &NewJob, release: &Release) -> Result<()
     require(caller, restricted_in_job(job, release))
 }
 
-fn restricted_in_job(job: &NewJob, release: &Release) -> Option<String> {
+pub fn restricted_in_job(job: &NewJob, release: &Release) -> Option<String> {
     let NewJob {
         meta,
         partition,
@@ -270,6 +270,3 @@ fn first_set<const N: usize>(fields: [(&'static str, bool); N]) -> Option<&'stat
 fn require(caller: &Caller, restricted: Option<String>) -> Result<()> {
     restricted.map_or(Ok(()), |what| caller.require_cluster_admin(&what))
 }
-
-#[cfg(test)]
-mod tests;

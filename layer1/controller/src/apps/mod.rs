@@ -21,7 +21,7 @@ pub(crate) mod hold;
 pub(crate) mod info;
 pub(crate) mod jobs;
 pub(crate) mod moving;
-mod names;
+pub(crate) mod names;
 pub(crate) mod processes;
 pub(crate) mod protection;
 pub(crate) mod quotas;

@@ -42,21 +42,8 @@ pub(crate) async fn unused(db: &impl GenericClient) -> Result<String> {
     Err(Error::invalid("cannot generate an unused app name: specify a name"))
 }
 
-fn random() -> String {
+pub fn random() -> String {
     let mut rng = rand::rng();
     let mut word = |words: &[&'static str]| words.choose(&mut rng).copied().unwrap_or("app");
     format!("{}-{}-{}", word(&ANIMALS), word(&VERBS), word(&TOWNS))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn generated_names_are_names_of_apps() {
-        for _ in 0..200 {
-            let name = super::random();
-            let body = serde_json::json!({ "name": name });
-            let body = crate::request::check::object(body).unwrap();
-            assert!(crate::request::check::app_name(&body).is_ok(), "{name}");
-        }
-    }
 }

@@ -118,7 +118,7 @@ pub(crate) fn job(caller: &Caller, job: &NewJob) -> Result<()> {
 }
 
 /// `flynn run` sends the command in both forms, because older controllers read only the second.
-fn arguments(job: &NewJob) -> Result<()> {
+pub fn arguments(job: &NewJob) -> Result<()> {
     Size::of_list(&job.args).check("args", ARGUMENTS, Size::default())?;
     let command = Vec::from_iter(job.entrypoint.iter().chain(&job.cmd));
     Size::of_list(&command).check("cmd", ARGUMENTS, Size::default())
@@ -152,19 +152,4 @@ pub(crate) async fn active_formations(
         "at most {MAX_ACTIVE_FORMATIONS} releases of an app can have jobs: list them with `flynn scale --all`, and \
          scale old ones to zero with `flynn scale --release`"
     )))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_command_in_both_forms_counts_once() {
-        for (args, cmd, is_accepted) in
-            [(10_000, 10_000, true), (10_001, 0, false), (0, 10_001, false)]
-        {
-            let [args, cmd] = [args, cmd].map(|count| vec!["x".to_owned(); count]);
-            assert_eq!(arguments(&NewJob { args, cmd, ..NewJob::default() }).is_ok(), is_accepted);
-        }
-    }
 }

@@ -8,7 +8,7 @@ use kit_http::Proxy;
 /// The value of `ACME_DIRECTORY` that disables automatic certificates.
 const OFF: &str = "off";
 /// The default of `ACME_PREVIEW_BUDGET` with a public CA. Let's Encrypt issues 50 a week for a registered domain.
-const PREVIEW_BUDGET: u32 = 20;
+pub const PREVIEW_BUDGET: u32 = 20;
 
 #[derive(Clone, Debug)]
 pub struct CertificateSettings {
@@ -55,7 +55,7 @@ pub enum CertificateSettingsError {
 impl CertificateSettings {
     /// Reads the `ACME_` and proxy variables. Without `ACME_DIRECTORY`, certificates come from
     /// Let's Encrypt if the cluster's domain is public, and are disabled otherwise.
-    pub(crate) fn from_env(
+    pub fn from_env(
         get: impl Fn(&str) -> Option<String>,
         cluster_domain: Option<&str>,
     ) -> Result<Option<Self>, CertificateSettingsError> {
@@ -99,79 +99,9 @@ impl CertificateSettings {
     }
 
     /// Whether a certificate can be requested for a domain in its normal form.
-    pub(crate) fn covers(&self, domain: &str) -> bool {
+    pub fn covers(&self, domain: &str) -> bool {
         let below = domain.strip_prefix("*.").filter(|_| self.dns_hook.is_some());
         let domain = below.unwrap_or(domain);
         if self.is_public() { is_public(domain) } else { is_valid_for_order(domain) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn read(directory: Option<&str>, cluster: &str) -> Option<CertificateSettings> {
-        let get = |name: &str| match name {
-            "ACME_DIRECTORY" => directory.map(str::to_owned),
-            "ACME_CONTACT" => Some("a@b.io, c@d.io".to_owned()),
-            _ => None,
-        };
-        CertificateSettings::from_env(get, Some(cluster)).unwrap()
-    }
-
-    #[test]
-    fn only_clusters_with_a_public_domain_order_by_default() {
-        let default = read(None, "flynn.io").unwrap();
-        assert_eq!((default.directory.as_str(), default.contact.len()), (acme::LETS_ENCRYPT, 2));
-        assert!(default.covers("shop.flynn.io") && !default.covers("shop.test"));
-        assert!(!default.covers("*.flynn.io") && !default.covers("*"));
-        let by_dns = CertificateSettings { dns_hook: Some("http://hook".to_owned()), ..default };
-        assert!(by_dns.covers("*.flynn.io") && !by_dns.covers("*.test") && !by_dns.covers("*"));
-        for (directory, cluster) in [
-            (None, "flynn.localhost"),
-            (None, "flynn.test"),
-            (None, "flynn.example.com"),
-            (Some("off"), "flynn.io"),
-        ] {
-            assert!(read(directory, cluster).is_none(), "{directory:?} {cluster}");
-        }
-    }
-
-    #[test]
-    fn an_external_account_needs_an_id_and_a_base64_key() {
-        let read = |id: Option<&str>, key: Option<&str>| {
-            let get = |name: &str| match name {
-                "ACME_EAB_KID" => id.map(str::to_owned),
-                "ACME_EAB_HMAC_KEY" => key.map(str::to_owned),
-                _ => None,
-            };
-            CertificateSettings::from_env(get, Some("flynn.io"))
-        };
-        assert!(read(Some("id"), Some("a2V5")).unwrap().unwrap().external_account.is_some());
-        for (id, key) in [(Some("id"), None), (None, Some("a2V5")), (Some("id"), Some("!"))] {
-            assert_eq!(read(id, key).unwrap_err(), CertificateSettingsError::ExternalAccount);
-        }
-    }
-
-    #[test]
-    fn previews_have_a_budget_with_a_public_authority() {
-        assert_eq!(read(None, "flynn.io").unwrap().preview_budget, Some(PREVIEW_BUDGET));
-        assert_eq!(read(Some("http://10.0.0.2/directory"), "a.test").unwrap().preview_budget, None);
-        let with = |budget: &str| {
-            let get = |name: &str| (name == "ACME_PREVIEW_BUDGET").then(|| budget.to_owned());
-            CertificateSettings::from_env(get, Some("flynn.io"))
-        };
-        assert_eq!(with("0").unwrap().unwrap().preview_budget, Some(0));
-        assert!(with("many").unwrap_err().to_string().contains("ACME_PREVIEW_BUDGET"));
-    }
-
-    #[test]
-    fn an_own_authority_issues_for_private_names() {
-        let own = read(Some("http://10.0.0.2/directory"), "flynn.localhost").unwrap();
-        assert!(own.covers("shop.test") && !own.covers("shop.flynn.localhost"));
-        let public = read(Some("https://acme.zerossl.com/v2/DV90"), "flynn.localhost").unwrap();
-        assert!(public.covers("shop.flynn.io") && !public.covers("shop.test"));
-        let error = CertificateSettings::from_env(|_| Some("yes".to_owned()), None).unwrap_err();
-        assert!(error.to_string().contains("\"yes\""), "{error}");
     }
 }

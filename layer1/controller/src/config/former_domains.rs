@@ -5,7 +5,7 @@
 use controller_api::MAX_FORMER_DOMAINS;
 
 /// The values that a variable had with each of the former domains.
-pub(crate) fn former(get: impl Fn(&str) -> Option<String>, name: &str) -> Vec<String> {
+pub fn former(get: impl Fn(&str) -> Option<String>, name: &str) -> Vec<String> {
     let used = (1..=MAX_FORMER_DOMAINS).filter(|n| get(&former_name("DOMAIN", *n)).is_some());
     used.filter_map(|n| get(&former_name(name, n))).collect()
 }

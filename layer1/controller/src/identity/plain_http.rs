@@ -23,7 +23,7 @@ use crate::store;
 /// The minimum time between two writes for one credential.
 const INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The number of credentials whose last write is remembered.
-const MAX_REMEMBERED: usize = 10_000;
+pub const MAX_REMEMBERED: usize = 10_000;
 
 fn is_plain(headers: &HeaderMap) -> bool {
     headers.get("x-forwarded-proto").is_some_and(|scheme| scheme != "https")
@@ -41,11 +41,11 @@ pub(crate) async fn refuse(request: Request, next: Next) -> Response {
 
 /// When this controller last recorded each credential, by token ID. `None` is the cluster key.
 #[derive(Debug, Default)]
-struct LastWrites(Mutex<HashMap<Option<String>, Instant>>);
+pub struct LastWrites(pub Mutex<HashMap<Option<String>, Instant>>);
 
 impl LastWrites {
     /// Whether a write is due. If so, it counts as done.
-    fn claim(&self, token: &Option<String>, now: Instant) -> bool {
+    pub fn claim(&self, token: &Option<String>, now: Instant) -> bool {
         let mut writes = self.0.lock();
         if writes.get(token).is_some_and(|last| now < *last + INTERVAL) {
             return false;
@@ -85,19 +85,4 @@ pub(crate) fn record(controller: &Controller, caller: &Caller, headers: &HeaderM
 /// `GET /plain-http-clients`
 pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<PlainHttpClient>>> {
     store::plain_http::recent(&controller.client().await?).await.map(Json)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn writes_are_rare_and_their_memory_is_bounded() {
-        let (writes, start) = (LastWrites::default(), Instant::now());
-        let due = [0, 1, 599, 600, 601]
-            .map(|seconds| writes.claim(&None, start + Duration::from_secs(seconds)));
-        assert_eq!(due, [true, false, false, true, false]);
-        assert!((0..2 * MAX_REMEMBERED).all(|id| writes.claim(&Some(id.to_string()), start)));
-        assert!(writes.0.lock().len() <= MAX_REMEMBERED);
-    }
 }

@@ -21,7 +21,7 @@ use kit_tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 
-const MAX_VALUES: usize = 30_000;
+pub const MAX_VALUES: usize = 30_000;
 const MAX_WEBHOOK_VALUES: usize = 250_000;
 /// Estimates of the memory that a handler needs for each byte and each JSON value, with its copies.
 const MEMORY_PER_BYTE: usize = 8;
@@ -34,7 +34,7 @@ const LINGER: Duration = Duration::from_secs(5);
 
 /// The limits of one endpoint's request body.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BodyLimit {
+pub struct BodyLimit {
     /// None for a stream, which is not held in memory.
     pub(crate) max_bytes: Option<usize>,
     /// For the whole body, or for each part of a stream.
@@ -57,11 +57,11 @@ impl BodyLimit {
     pub(crate) const SMALL: Self = Self::new(Some(64 << 10), 10, Format::Json);
     pub(crate) const MEDIUM: Self = Self::new(Some(1 << 20), 30, Format::Json);
     /// For objects that earlier versions have accepted up to this size, and that clients send back.
-    pub(crate) const LARGE: Self = Self::new(Some(4 << 20), 30, Format::Json);
+    pub const LARGE: Self = Self::new(Some(4 << 20), 30, Format::Json);
     pub(crate) const COMPOSE: Self = Self::new(Some(MAX_COMPOSE_REQUEST), 60, Format::Json);
-    pub(crate) const ARCHIVE: Self = Self::new(Some(MAX_BUILD_ARCHIVE), 120, Format::Archive);
+    pub const ARCHIVE: Self = Self::new(Some(MAX_BUILD_ARCHIVE), 120, Format::Archive);
     pub(crate) const WEBHOOK: Self = Self::new(Some(MAX_WEBHOOK_BYTES), 10, Format::Webhook);
-    pub(crate) const LAYERS: Self = Self::new(None, 60, Format::JsonLine);
+    pub const LAYERS: Self = Self::new(None, 60, Format::JsonLine);
     /// A dump that is piped from another database can pause for minutes.
     pub(crate) const STREAM: Self = Self::new(None, 600, Format::Stream);
 
@@ -72,16 +72,16 @@ impl BodyLimit {
 
 /// The request extension of a caller whose requests are limited. Components have none.
 #[derive(Clone, Debug)]
-pub(crate) struct Admission {
-    pub(crate) caller: String,
+pub struct Admission {
+    pub caller: String,
     /// In bytes of estimated memory.
-    pub(crate) memory: Shares,
+    pub memory: Shares,
     /// The request counts as concurrent while a clone exists.
-    pub(crate) _slot: Arc<Share>,
+    pub _slot: Arc<Share>,
 }
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-enum Refusal {
+pub enum Refusal {
     #[error("the request body is larger than {}, the limit of this endpoint", size_text(*.0))]
     TooLarge(usize),
     #[error("the request body has more than {0} JSON values")]
@@ -141,10 +141,10 @@ pub(crate) async fn enforce(
 }
 
 /// Outlives the body, because the handler keeps what it has parsed.
-#[derive(Default)]
-struct Usage {
+#[derive(Debug, Default)]
+pub struct Usage {
     refusal: Option<Refusal>,
-    memory: Vec<Share>,
+    pub memory: Vec<Share>,
 }
 
 struct Reader {
@@ -189,10 +189,11 @@ impl Reader {
 }
 
 /// Counts the bytes and JSON values of one body.
-struct Meter {
+#[derive(Debug)]
+pub struct Meter {
     limit: BodyLimit,
     admission: Option<Admission>,
-    usage: Arc<Mutex<Usage>>,
+    pub usage: Arc<Mutex<Usage>>,
     bytes: usize,
     values: usize,
     /// The memory that is covered by the slot and by `usage`.
@@ -201,12 +202,12 @@ struct Meter {
 }
 
 impl Meter {
-    fn new(limit: BodyLimit, admission: Option<Admission>, usage: Arc<Mutex<Usage>>) -> Self {
+    pub fn new(limit: BodyLimit, admission: Option<Admission>, usage: Arc<Mutex<Usage>>) -> Self {
         let (reserved, text) = (FREE_MEMORY, controller_api::JsonScanner::default());
         Self { limit, admission, usage, bytes: 0, values: 0, reserved, text }
     }
 
-    fn add(&mut self, mut chunk: &[u8]) -> Result<(), Refusal> {
+    pub fn add(&mut self, mut chunk: &[u8]) -> Result<(), Refusal> {
         let format = self.limit.format;
         if format == Format::Stream {
             return Ok(());
@@ -251,47 +252,5 @@ pub(crate) fn size_text(bytes: usize) -> String {
     match bytes.is_multiple_of(1 << 20) {
         true => format!("{} MiB", bytes >> 20),
         false => format!("{} KiB", bytes >> 10),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn meter(limit: BodyLimit, caller: &str, memory: &Shares) -> Meter {
-        let _slot = Arc::new(Shares::new(1, 1).try_take(caller).unwrap());
-        let admission = Admission { caller: caller.to_owned(), memory: memory.clone(), _slot };
-        Meter::new(limit, Some(admission), Arc::default())
-    }
-
-    #[test]
-    fn large_bodies_share_the_memory_and_small_ones_need_none() {
-        let memory = Shares::new(96 << 20, 64 << 20);
-        let mut largest = "0,".repeat(MAX_VALUES).into_bytes();
-        largest.resize(4 << 20, b' ');
-        let add = |caller, body: &[u8]| {
-            let mut meter = meter(BodyLimit::LARGE, caller, &memory);
-            meter.add(body).map(|()| meter).map_err(|refusal| refusal.to_string())
-        };
-        let first = add("red", &largest).unwrap();
-        assert!(add("red", &largest).err().unwrap().contains("64 MiB of memory for this caller"));
-        assert!(add("blue", &largest).err().unwrap().contains("96 MiB of memory for all callers"));
-        assert!(add("red", &largest[..500]).unwrap().usage.lock().memory.is_empty());
-        drop(first);
-        assert!(add("blue", &largest).is_ok());
-    }
-
-    #[test]
-    fn only_the_values_of_json_are_counted() {
-        let (memory, commas) = (Shares::new(64 << 20, 64 << 20), ",".repeat(MAX_VALUES + 1));
-        let is_accepted = |limit, body: String| {
-            let mut meter = meter(limit, "red", &memory);
-            body.as_bytes().chunks(3).all(|chunk| meter.add(chunk).is_ok())
-        };
-        assert!(is_accepted(BodyLimit::LARGE, format!(r#"["\"{commas}"]"#)));
-        assert!(!is_accepted(BodyLimit::LARGE, format!(r#"["\\"{commas}]"#)));
-        assert!(is_accepted(BodyLimit::ARCHIVE, commas.clone()));
-        assert!(is_accepted(BodyLimit::LAYERS, format!("{{}}\n{commas}")));
-        assert!(!is_accepted(BodyLimit::LAYERS, format!("{commas}\n")));
     }
 }

@@ -11,7 +11,7 @@ use super::check;
 use crate::error::{Error, Result};
 
 /// The characters of a field's name, or of a reason, that an error repeats.
-const MAX_QUOTED: usize = 200;
+pub const MAX_QUOTED: usize = 200;
 
 /// A JSON object as its type. A missing, unknown or invalid field is a validation error, whose `detail.field` is the
 /// member of the body that contains it.
@@ -20,7 +20,7 @@ pub(crate) struct JsonBody<T>(pub(crate) T);
 
 /// Keeps the behavior with which an endpoint was released, as an extension of its row. New endpoints need none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Decoding {
+pub enum Decoding {
     /// Accepts the variations of [`check::object`]. A wrong JSON type is a `syntax_error`.
     Lenient,
     /// Like `Lenient`, and a member that is null counts as absent.
@@ -39,7 +39,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
     }
 }
 
-fn decode<T: DeserializeOwned>(mut body: Value, decoding: Option<Decoding>) -> Result<T> {
+pub fn decode<T: DeserializeOwned>(mut body: Value, decoding: Option<Decoding>) -> Result<T> {
     match decoding {
         Some(Decoding::Lenient) => body = check::object(body)?.into(),
         Some(Decoding::IgnoreNulls) => {
@@ -110,66 +110,4 @@ fn in_words(expected: &str) -> String {
 /// The start of a user's text, without control characters.
 fn quoted(text: &str) -> String {
     text.chars().take(MAX_QUOTED).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::{BackupScheduleUpdate, NewInvitation};
-
-    use super::*;
-
-    fn error<T: DeserializeOwned>(body: Value, decoding: Option<Decoding>) -> ApiError {
-        match decode::<T>(body, decoding) {
-            Err(Error::Api(error)) => error,
-            Err(Error::NotFound) | Ok(_) => panic!("the body was not refused"),
-        }
-    }
-
-    #[test]
-    fn errors_name_the_field_and_repeat_no_value() {
-        let invitation = |body| error::<NewInvitation>(body, None);
-        let backup = |body| error::<BackupScheduleUpdate>(body, None);
-        for (error, field, message) in [
-            (invitation(json!({"role": "admin"})), "email", "email is required"),
-            (invitation(json!({"email": ["secret"]})), "email", "email must be a string"),
-            (invitation(json!({"role": 1})), "role", "role must be a string"),
-            (
-                invitation(json!({"role": "secret, expected secret"})),
-                "role",
-                "role must be one of `viewer`, `deployer`, `admin`, `cluster-admin`",
-            ),
-            (
-                backup(json!({"a\n": "secret"})),
-                "a\u{fffd}",
-                "unknown field `a\u{fffd}`: expected `settings` or `variables`",
-            ),
-            (backup(json!({"settings": "secret"})), "settings", "settings must be an object"),
-            (
-                backup(json!({"settings": {"keep": -1}})),
-                "settings",
-                "settings.keep must be a whole number from 0 to 65535",
-            ),
-            (
-                backup(json!({"settings": {"encrypt_to": ["a", 1]}})),
-                "settings",
-                "settings.encrypt_to[1] must be a string",
-            ),
-        ] {
-            assert_eq!((error.code, error.message.as_str()), (ErrorCode::Validation, message));
-            assert_eq!(error.detail, Some(json!({"field": field})));
-        }
-        assert_eq!(invitation(json!(["a@example.com"])), ApiError::syntax());
-        assert!(invitation(json!({"a".repeat(10_000): 1})).message.len() < 2 * MAX_QUOTED);
-    }
-
-    #[test]
-    fn released_endpoints_keep_their_codes_and_variations() {
-        let code = |body, decoding| error::<NewInvitation>(body, Some(decoding)).code;
-        assert_eq!(code(json!({"email": 1}), Decoding::Lenient), ErrorCode::Syntax);
-        assert_eq!(code(json!({"role": "x"}), Decoding::Lenient), ErrorCode::Validation);
-        assert_eq!(code(json!({"role": "x"}), Decoding::SyntaxErrors), ErrorCode::Syntax);
-        let body = json!({"email": "a", "role": "admin", "expires_in": 3.0, "other": null});
-        let lenient: NewInvitation = decode(body, Some(Decoding::IgnoreNulls)).unwrap();
-        assert_eq!(lenient.expires_in, Some(3));
-    }
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod body_limit;
 pub(crate) mod check;
-mod json_body;
+pub(crate) mod json_body;
 pub(crate) mod pages;
 
 pub(crate) use self::json_body::{Decoding, JsonBody};

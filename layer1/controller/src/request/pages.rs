@@ -51,7 +51,7 @@ where
 
 /// Responds with a JSON array. An error after the first page ends the connection. The caller must hold no database
 /// connection.
-pub(crate) async fn respond<T: Serialize + Send + 'static>(
+pub async fn respond<T: Serialize + Send + 'static>(
     pages: impl Stream<Item = Result<Vec<T>>> + Send + 'static,
 ) -> Result<Response> {
     let mut pages = pages.boxed();
@@ -75,20 +75,4 @@ pub(crate) async fn respond<T: Serialize + Send + 'static>(
     let text = |text| stream::iter([Ok(Bytes::from_static(text))]);
     let body = Body::from_stream(text(b"[").chain(items).chain(text(b"]")));
     Ok(([(CONTENT_TYPE, "application/json")], body).into_response())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn a_failed_page_leaves_the_array_incomplete() {
-        let pages = stream::iter([Ok(vec![1]), Ok(vec![]), Err(Error::NotFound), Ok(vec![2])]);
-        let mut body = respond(pages).await.unwrap().into_body().into_data_stream();
-        let mut text = Vec::new();
-        while let Ok(piece) = body.next().await.unwrap() {
-            text.extend(piece);
-        }
-        assert_eq!(text, b"[1");
-    }
 }

@@ -3,6 +3,7 @@
 
 mod about;
 mod auth;
+pub mod internals;
 mod not_found;
 mod openapi;
 mod request_limit;

@@ -28,16 +28,16 @@ const WEBHOOKS: &str = "/hooks/";
 const MIB: usize = 1 << 20;
 
 #[derive(Debug)]
-pub(super) struct RequestLimit {
+pub struct RequestLimit {
     users: Pool,
     admins: Pool,
-    anonymous: Pool,
-    webhooks: Pool,
+    pub anonymous: Pool,
+    pub webhooks: Pool,
 }
 
 #[derive(Debug)]
-struct Pool {
-    requests: Shares,
+pub struct Pool {
+    pub requests: Shares,
     /// Responses that can stay open for hours: events, logs and downloads.
     streams: Shares,
     memory: Shares,
@@ -60,7 +60,7 @@ impl Pool {
 }
 
 impl RequestLimit {
-    pub(super) fn new() -> Arc<Self> {
+    pub fn new() -> Arc<Self> {
         Arc::new(Self {
             users: Pool::new((512, 64), (4096, 128), (256, 64)),
             admins: Pool::new((256, 128), (1024, 512), (128, 64)),
@@ -126,19 +126,4 @@ fn take(shares: &Shares, caller: &str, what: &str) -> Result<Arc<Share>, ApiErro
     shares.try_take(caller).map(Arc::new).map_err(|full| {
         ApiError::rate_limited(format!("too many concurrent {what} ({full}): try again"))
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_few_addresses_cannot_block_logins_or_webhooks() {
-        let limit = RequestLimit::new();
-        for pool in [&limit.anonymous, &limit.webhooks] {
-            let attempts = (0..32 * 32).map(|n| pool.requests.try_take(&(n / 32).to_string()));
-            let _held = Vec::from_iter(attempts);
-            pool.requests.try_take("other").unwrap();
-        }
-    }
 }

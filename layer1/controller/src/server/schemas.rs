@@ -28,20 +28,27 @@ const NULLABLE: &str = "x-nullable";
 const OMITTED: [&str; 5] = ["default", "title", "maximum", "minItems", "maxItems"];
 const FORMATS: [&str; 3] = ["uuid", "date-time", "ipv4"];
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Direction {
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
     Request,
     Response,
 }
 
 /// Collects the named schemas that requests and responses refer to.
-pub(super) struct Schemas {
+#[derive(Debug)]
+pub struct Schemas {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
 }
 
+impl Default for Schemas {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Schemas {
-    pub(super) fn new() -> Self {
+    pub fn new() -> Self {
         let mut settings = SchemaSettings::draft2020_12();
         settings.definitions_path = "/components/schemas".into();
         Self {
@@ -51,7 +58,7 @@ impl Schemas {
     }
 
     /// The schema of a parameter or a body.
-    pub(super) fn add(&mut self, direction: Direction, schema: SchemaFn) -> Value {
+    pub fn add(&mut self, direction: Direction, schema: SchemaFn) -> Value {
         let generator = match direction {
             Direction::Request => &mut self.requests,
             Direction::Response => &mut self.responses,
@@ -59,7 +66,7 @@ impl Schemas {
         direction.simplify(schema(generator).to_value())
     }
 
-    pub(super) fn into_definitions(mut self) -> Object {
+    pub fn into_definitions(mut self) -> Object {
         let mut definitions = Object::new();
         for (name, schema) in self.responses.take_definitions(false) {
             definitions.insert(name, Direction::Response.simplify(schema));
@@ -203,62 +210,5 @@ fn take_array(object: &mut Object, keyword: &str) -> Vec<Value> {
 fn set_required(object: &mut Object, required: Vec<Value>) {
     if !required.is_empty() {
         object.insert("required".into(), required.into());
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use schemars::JsonSchema;
-    use serde::{Deserialize, Serialize};
-
-    use super::*;
-
-    /// A [`Sample`] with
-    /// an [`id`](Self::id).
-    ///
-    /// A remark for developers.
-    #[derive(Serialize, Deserialize, JsonSchema)]
-    struct Sample {
-        id: u16,
-        #[serde(default)]
-        defaulted: bool,
-        #[serde(default, skip_serializing_if = "String::is_empty")]
-        #[schemars(extend("x-required" = true))]
-        checked: String,
-        /// Null until it is known.
-        written: Option<String>,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        omitted: Option<String>,
-    }
-
-    fn definition(directions: &[Direction]) -> Value {
-        let mut schemas = Schemas::new();
-        for direction in directions {
-            schemas.add(*direction, SchemaGenerator::subschema_for::<Sample>);
-        }
-        schemas.into_definitions()["Sample"].clone()
-    }
-
-    #[test]
-    fn required_and_nullable_fields_depend_on_the_direction() {
-        let nullable = json!([{"type": "string"}, {"type": "null"}]);
-        let request = definition(&[Direction::Request]);
-        assert_eq!(request["required"], json!(["id", "checked"]));
-        assert_eq!(request["properties"]["omitted"], json!({"anyOf": nullable}));
-        let mut response = json!({
-            "description": "A `Sample` with an `id`.",
-            "type": "object",
-            "properties": {
-                "id": {"type": "integer", "minimum": 0},
-                "defaulted": {"type": "boolean"},
-                "checked": {"type": "string"},
-                "written": {"anyOf": nullable, "description": "Null until it is known."},
-                "omitted": {"type": "string"},
-            },
-            "required": ["id", "defaulted", "checked", "written"],
-        });
-        assert_eq!(definition(&[Direction::Response]), response);
-        response["required"] = request["required"].clone();
-        assert_eq!(definition(&[Direction::Request, Direction::Response]), response);
     }
 }

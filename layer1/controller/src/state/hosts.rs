@@ -21,7 +21,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Finds hosts through discoverd.
 #[derive(Clone, Debug)]
-pub(crate) struct Hosts {
+pub struct Hosts {
     discoverd: Option<Discoverd>,
 }
 
@@ -32,7 +32,7 @@ pub(crate) struct Host {
 }
 
 impl Hosts {
-    pub(crate) fn new(discoverd: Option<Discoverd>) -> Self {
+    pub fn new(discoverd: Option<Discoverd>) -> Self {
         Self { discoverd }
     }
 

@@ -24,19 +24,19 @@ const RE_READ: Duration = Duration::from_secs(30);
 
 /// Sends live events to subscribers.
 #[derive(Clone, Debug)]
-pub(crate) struct Hub {
-    live: broadcast::Sender<Live>,
+pub struct Hub {
+    pub live: broadcast::Sender<Live>,
 }
 
 /// The live events since the subscription.
 #[derive(Debug)]
-pub(crate) struct Subscription {
+pub struct Subscription {
     live: broadcast::Receiver<Live>,
 }
 
 /// Why a subscription was closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum SubscriptionLost {
+pub enum SubscriptionLost {
     #[error("event stream buffer overflow")]
     Overflow,
     #[error("controller: shutting down")]
@@ -44,7 +44,7 @@ pub(crate) enum SubscriptionLost {
 }
 
 impl Subscription {
-    pub(crate) async fn next_event(&mut self) -> Result<Arc<Event>, SubscriptionLost> {
+    pub async fn next_event(&mut self) -> Result<Arc<Event>, SubscriptionLost> {
         let live = self.live.recv().await.map_err(|error| match error {
             broadcast::error::RecvError::Lagged(_) => SubscriptionLost::Overflow,
             broadcast::error::RecvError::Closed => SubscriptionLost::ShuttingDown,
@@ -56,18 +56,24 @@ impl Subscription {
     }
 }
 
+impl Default for Hub {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Hub {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         Self { live: broadcast::Sender::new(BUFFER) }
     }
 
-    pub(crate) fn subscribe(&self) -> Subscription {
+    pub fn subscribe(&self) -> Subscription {
         Subscription { live: self.live.subscribe() }
     }
 
     /// Follows the table from its current end, which is read before this returns, so that later subscribers
     /// miss nothing. Called once the schema exists.
-    pub(crate) async fn start(&self, tasks: &Tasks, pool: &Pool, listener: Listener) {
+    pub async fn start(&self, tasks: &Tasks, pool: &Pool, listener: Listener) {
         let mut pause = pauses();
         let last = loop {
             match present_end(pool).await {
@@ -82,21 +88,21 @@ impl Hub {
 }
 
 #[derive(Clone, Debug)]
-enum Live {
+pub enum Live {
     Small(Arc<Event>),
     /// Owned by [`LargeEvents`], so that a subscriber that stops reading cannot fill the memory.
     Large(Weak<Event>),
 }
 
 /// The newest large events, with the memory of each.
-#[derive(Default)]
-struct LargeEvents(VecDeque<(Arc<Event>, usize)>);
+#[derive(Debug, Default)]
+pub struct LargeEvents(pub VecDeque<(Arc<Event>, usize)>);
 
 impl LargeEvents {
     const MIN_BYTES: usize = 64 << 10;
     const MAX_TOTAL_BYTES: usize = 64 << 20;
 
-    fn add(&mut self, event: Event) -> Live {
+    pub fn add(&mut self, event: Event) -> Live {
         let (bytes, event) = (memory_of(&event.data), Arc::new(event));
         if bytes < Self::MIN_BYTES {
             return Live::Small(event);
@@ -168,49 +174,5 @@ async fn catch_up(
         if is_last {
             return Ok(());
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::EventType;
-    use kit_pg::test_server::TestDatabase;
-
-    use super::*;
-    use crate::store::MIGRATIONS;
-    use crate::store::change::{Change, Op};
-
-    #[tokio::test]
-    async fn a_subscriber_that_stops_reading_does_not_keep_large_events() {
-        let (hub, mut large) = (Hub::new(), LargeEvents::default());
-        let (mut reading, mut stalled) = (hub.subscribe(), hub.subscribe());
-        for id in 0..100 {
-            let event = Event { id, data: "x".repeat(1 << 20).into(), ..Event::default() };
-            hub.live.send(large.add(event)).unwrap();
-            assert_eq!(reading.next_event().await.unwrap().id, id);
-        }
-        assert_eq!(large.0.len(), 63);
-        assert!(matches!(stalled.next_event().await, Err(SubscriptionLost::Overflow)));
-    }
-
-    #[tokio::test]
-    async fn an_event_right_after_start_is_delivered() {
-        let database = TestDatabase::create().await;
-        kit_pg::migrate(database.settings(), MIGRATIONS).await.unwrap();
-        // With one connection in the pool, each query waits for the one before.
-        let pool = Pool::new(database.settings(), 1).unwrap();
-        let tasks = Tasks::root("test");
-        let hub = Hub::new();
-        let listener = kit_pg::listen(&tasks, database.settings(), "events");
-        hub.start(&tasks, &pool, listener).await;
-        let mut subscription = hub.subscribe();
-        let mut client = pool.client().await.unwrap();
-        let mut change = Change::begin(&mut client).await.unwrap();
-        change.announce(None, EventType::App, "first", Op::Other, &serde_json::json!({})).unwrap();
-        change.commit().await.unwrap();
-        drop(client);
-        let event = tokio::time::timeout(Duration::from_secs(60), subscription.next_event());
-        assert_eq!(event.await.expect("in time").unwrap().object_id, "first");
-        tasks.shutdown(Duration::from_secs(60)).await;
     }
 }

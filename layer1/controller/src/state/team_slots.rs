@@ -7,46 +7,49 @@ use kit_shares::{Share, Shares};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// One loop uses it, and fills or drops each vacancy before it waits for the next.
-pub(crate) struct TeamSlots {
+#[derive(Debug)]
+pub struct TeamSlots {
     total: Arc<Semaphore>,
     shares: Shares,
     freed: Arc<Notify>,
 }
 
 /// A slot that no team holds yet.
-pub(crate) struct Vacancy<'a> {
+#[derive(Debug)]
+pub struct Vacancy<'a> {
     slots: &'a TeamSlots,
     permit: Option<OwnedSemaphorePermit>,
     /// The teams whose work must not be claimed for it.
-    pub(crate) busy_teams: Vec<String>,
+    pub busy_teams: Vec<String>,
 }
 
 /// An occupied slot, until it is dropped.
-pub(crate) struct Slot {
+#[derive(Debug)]
+pub struct Slot {
     _permit: Option<OwnedSemaphorePermit>,
     share: Option<Share>,
     freed: Arc<Notify>,
 }
 
 impl TeamSlots {
-    pub(crate) fn new(total: usize, share: usize) -> Self {
+    pub fn new(total: usize, share: usize) -> Self {
         let shares = Shares::new(total, share);
         Self { total: Arc::new(Semaphore::new(total)), shares, freed: Arc::default() }
     }
 
-    pub(crate) async fn vacancy(&self) -> Vacancy<'_> {
+    pub async fn vacancy(&self) -> Vacancy<'_> {
         let permit = self.total.clone().acquire_owned().await.ok();
         Vacancy { slots: self, permit, busy_teams: self.shares.exhausted() }
     }
 
     /// Returns when a slot has become free, since work that was skipped may then be claimed.
-    pub(crate) async fn freed(&self) {
+    pub async fn freed(&self) {
         self.freed.notified().await;
     }
 }
 
 impl Vacancy<'_> {
-    pub(crate) fn fill(self, team: &str) -> Slot {
+    pub fn fill(self, team: &str) -> Slot {
         let share = self.slots.shares.try_take(team).ok();
         Slot { _permit: self.permit, share, freed: self.slots.freed.clone() }
     }
@@ -56,62 +59,5 @@ impl Drop for Slot {
     fn drop(&mut self) {
         self.share = None;
         self.freed.notify_one();
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use futures_util::FutureExt as _;
-    use kit_pg::test_server::TestDatabase;
-
-    use super::*;
-    use crate::store::{MIGRATIONS, alert_channels, certificate_orders, queue};
-
-    #[tokio::test]
-    async fn a_team_is_busy_while_it_holds_its_share() {
-        let slots = TeamSlots::new(3, 2);
-        let first = slots.vacancy().await.fill("red");
-        assert_eq!(slots.vacancy().await.busy_teams, [""; 0]);
-        let _second = slots.vacancy().await.fill("red");
-        assert_eq!(slots.vacancy().await.busy_teams, ["red"]);
-        let _third = slots.vacancy().await.fill("blue");
-        assert!(slots.vacancy().now_or_never().is_none() && slots.freed().now_or_never().is_none());
-        drop(first);
-        assert!(slots.freed().now_or_never().is_some());
-        assert_eq!(slots.vacancy().await.busy_teams, [""; 0]);
-    }
-
-    #[tokio::test]
-    async fn claims_skip_busy_teams() {
-        let database = TestDatabase::create().await;
-        kit_pg::migrate(database.settings(), MIGRATIONS).await.unwrap();
-        let db = database.pool().client().await.unwrap();
-        let work = r#"
-            INSERT INTO teams (name) VALUES ('red'), ('blue');
-            INSERT INTO apps (name, team) VALUES ('red', 'red'), ('blue', 'blue');
-            INSERT INTO releases (app_id) SELECT id FROM apps;
-            INSERT INTO deployments (app_id, new_release_id, strategy, status, deploy_timeout)
-              SELECT app_id, id, 'all-at-once', 'pending', 1 FROM releases;
-            INSERT INTO worker_jobs (task) SELECT jsonb_build_object('kind', 'deployment', 'id', id) FROM deployments;
-            INSERT INTO routes (type, service, domain, path, parent_ref)
-              SELECT 'http', name, name || '.test', '/', 'controller/apps/' || id FROM apps;
-            INSERT INTO managed_certificates (domain) SELECT domain FROM routes;
-            INSERT INTO alert_channels (app_id, destination)
-              SELECT id, '{"type": "webhook", "url": "https://a.test/", "from": "", "to": []}' FROM apps;
-            INSERT INTO alert_deliveries (channel_id, status, alert) SELECT id, 'firing',
-              '{"kind": "", "subject": "", "summary": "", "cause": "", "command": "", "started_at": "2026-01-01T00:00:00Z"}'
-              FROM alert_channels"#;
-        db.batch_execute(work).await.unwrap();
-        let (lease, red) = (Duration::from_secs(3600), ["red".to_owned()]);
-        for (busy, expected) in [(&red[..], Some("blue")), (&red, None), (&[], Some("red"))] {
-            let teams = [
-                queue::claim(&db, lease, busy).await.unwrap().map(|it| it.team),
-                certificate_orders::claim(&db, lease, busy).await.unwrap().map(|it| it.team),
-                alert_channels::claim(&db, lease, busy).await.unwrap().map(|it| it.team),
-            ];
-            assert_eq!(teams.each_ref().map(Option::as_deref), [expected; 3]);
-        }
     }
 }

@@ -23,9 +23,9 @@ const SELECT: &str = "SELECT id::text AS id, app_id::text AS app, destination, d
 
 /// Where a channel's messages go. This is a stored format. Its `Debug` output has no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Destination {
+pub struct Destination {
     #[serde(rename = "type")]
-    pub(crate) kind: AlertChannelType,
+    pub kind: AlertChannelType,
     pub(crate) url: Url,
     pub(crate) from: String,
     pub(crate) to: Vec<String>,
@@ -41,10 +41,10 @@ pub(crate) struct Stored {
 
 /// The oldest message of a channel, which one worker has claimed.
 #[derive(Debug)]
-pub(crate) struct Claim {
+pub struct Claim {
     pub(crate) channel: String,
     /// Empty for a channel of the cluster.
-    pub(crate) team: String,
+    pub team: String,
     pub(crate) destination: Destination,
     /// The channel's failed attempts in a row.
     pub(crate) failures: u32,
@@ -157,11 +157,7 @@ pub(crate) async fn trim_queues(change: &Change<'_>) -> Result<()> {
 }
 
 /// Reserves a channel that has messages for the time `lease`.
-pub(crate) async fn claim(
-    db: &impl Db,
-    lease: Duration,
-    busy_teams: &[String],
-) -> Result<Option<Claim>> {
+pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Result<Option<Claim>> {
     let reserve = "UPDATE alert_channels SET due_at = now() + make_interval(secs => $1) WHERE id = ( \
            SELECT id FROM alert_channels WHERE due_at <= now() \
              AND id IN (SELECT channel_id FROM alert_deliveries) \

@@ -25,9 +25,9 @@ pub(super) const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type 
 
 /// A domain that this worker has claimed.
 #[derive(Clone, Debug)]
-pub(crate) struct Claim {
+pub struct Claim {
     pub(crate) domain: String,
-    pub(crate) team: String,
+    pub team: String,
     /// Differs each time the domain is claimed.
     token: String,
     pub(crate) failures: Failures,
@@ -97,11 +97,7 @@ pub(crate) async fn add_missing(db: &impl Db, covers: impl Fn(&str) -> bool) -> 
 }
 
 /// Claims the domain that has been due for the longest time. A name waits for a wildcard that is about to cover it.
-pub(crate) async fn claim(
-    db: &impl Db,
-    lease: Duration,
-    busy_teams: &[String],
-) -> Result<Option<Claim>> {
+pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Result<Option<Claim>> {
     let owners = format!(
         "routes JOIN apps AS owner ON routes.parent_ref = 'controller/apps/' || owner.id::text WHERE {ORDERED_FOR}"
     );

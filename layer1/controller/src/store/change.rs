@@ -17,10 +17,16 @@ use crate::error::{Error, Result};
 const EVENT_LOCK: i64 = 0x6576_656e_7473;
 
 /// An open transaction. Dropping it without [`commit`](Self::commit) rolls it back.
-pub(crate) struct Change<'a> {
+pub struct Change<'a> {
     tx: Transaction<'a>,
     events: Vec<NewEvent>,
     key: ActiveKey,
+}
+
+impl std::fmt::Debug for Change<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Change").finish_non_exhaustive()
+    }
 }
 
 impl AsRef<ActiveKey> for Change<'_> {
@@ -45,20 +51,20 @@ pub(crate) struct Savepoint {
 
 /// Whether an event is the first about its object, for streams of creations.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Op {
+pub enum Op {
     Create,
     Update,
     Other,
 }
 
 impl<'a> Change<'a> {
-    pub(crate) async fn begin(client: &'a mut Client) -> Result<Self, PgError> {
+    pub async fn begin(client: &'a mut Client) -> Result<Self, PgError> {
         let tx = client.transaction().await?;
         let key = ActiveKey::read(&tx).await?;
         Ok(Self { tx, events: Vec::new(), key })
     }
 
-    pub(crate) fn tx(&self) -> &Transaction<'a> {
+    pub fn tx(&self) -> &Transaction<'a> {
         &self.tx
     }
 
@@ -75,7 +81,7 @@ impl<'a> Change<'a> {
     }
 
     /// Adds an event that is written with the commit.
-    pub(crate) fn announce<T: Serialize>(
+    pub fn announce<T: Serialize>(
         &mut self,
         app: Option<&AppId>,
         kind: EventType,
@@ -106,7 +112,7 @@ impl<'a> Change<'a> {
     }
 
     /// Writes the events and the audit entry of the current request, and commits.
-    pub(crate) async fn commit(self) -> Result<(), PgError> {
+    pub async fn commit(self) -> Result<(), PgError> {
         if !self.events.is_empty() {
             super::query_rows(&self.tx, "SELECT pg_advisory_xact_lock($1)", &[&EVENT_LOCK]).await?;
         }

@@ -19,14 +19,14 @@ const COMPONENTS: [&str; 5] = ["blobstore", "gitreceive", "registry", "router", 
 const LOCK: i64 = 0x6b65_7973;
 
 /// The stored keys by their digest in hexadecimal.
-pub(crate) type StoredKeys = BTreeMap<String, StoredKey>;
+pub type StoredKeys = BTreeMap<String, StoredKey>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredKey {
+pub struct StoredKey {
     /// `None` for a key from `AUTH_KEY`.
-    pub(crate) created_at: Option<DateTime<Utc>>,
+    pub created_at: Option<DateTime<Utc>>,
     /// `None` for a current key.
-    pub(crate) expires_at: Option<DateTime<Utc>>,
+    pub expires_at: Option<DateTime<Utc>>,
 }
 
 pub(crate) async fn list(db: &impl Db) -> Result<StoredKeys> {

@@ -21,14 +21,14 @@ const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, github_app::text 
 
 /// A repository on a forge. This is a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Repository {
-    pub(crate) kind: ForgeType,
+pub struct Repository {
+    pub kind: ForgeType,
     /// The forge's web URL, without a trailing slash.
-    pub(crate) server: String,
+    pub server: String,
     /// Such as `acme/shop`.
-    pub(crate) path: String,
+    pub path: String,
     /// The URL that builds fetch.
-    pub(crate) fetch_url: String,
+    pub fetch_url: String,
 }
 
 /// A stored format. Its `Debug` output has no secrets.

@@ -18,7 +18,7 @@ const MAX_INACTIVE: i64 = 200;
 
 /// What is known of one pull request. This is a stored format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Request {
+pub struct Request {
     pub(crate) title: String,
     pub(crate) author: String,
     pub(crate) commit: String,
@@ -27,7 +27,7 @@ pub(crate) struct Request {
     /// Whether it is open, and targets the connected branch.
     pub(crate) is_open: bool,
     /// The commit that the app should run, or `None` for no app. For a fork, only an approval sets it.
-    pub(crate) wanted: Option<String>,
+    pub wanted: Option<String>,
     pub(crate) is_removed: bool,
     #[serde(default)]
     pub(crate) watch: Watch,

@@ -48,13 +48,13 @@ pub(crate) enum Task {
 
 /// A task that this worker has claimed.
 #[derive(Clone, Debug)]
-pub(crate) struct Claim {
+pub struct Claim {
     id: i64,
     /// Differs each time the task is claimed.
     token: String,
     pub(crate) task: Task,
     /// Empty unless the task is an operation, or a deployment of a user's app.
-    pub(crate) team: String,
+    pub team: String,
     /// How often the task has failed.
     pub(crate) failures: i32,
 }
@@ -78,11 +78,7 @@ pub(crate) async fn add_operation(change: &Change<'_>, task: &Task) -> Result<()
 
 /// Claims the oldest task that is due and unclaimed. Operations and the deployments of held apps wait for
 /// the release of a hold.
-pub(crate) async fn claim(
-    db: &impl Db,
-    lease: Duration,
-    busy_teams: &[String],
-) -> Result<Option<Claim>> {
+pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Result<Option<Claim>> {
     let team = format!(
         "coalesce((SELECT team FROM deployments JOIN apps ON apps.id = app_id \
          WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \

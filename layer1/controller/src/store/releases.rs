@@ -108,7 +108,7 @@ fn variables(row: &Row) -> Result<(BTreeMap<String, String>, BTreeMap<String, Pr
 }
 
 /// The releases of an app, the newest first.
-pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
+pub async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Release>> {
     let query = format!(
         "{SELECT} WHERE deleted_at IS NULL AND app_id = $1::text::uuid ORDER BY created_at DESC"
     );

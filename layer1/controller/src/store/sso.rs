@@ -15,10 +15,10 @@ const IDENTITIES: &str = "SELECT issuer, subject, groups, domain, user_id::text 
 
 /// A user of an identity provider.
 #[derive(Debug)]
-pub(crate) struct Person {
+pub struct Person {
     pub(crate) issuer: String,
     pub(crate) subject: String,
-    pub(crate) profile: Profile,
+    pub profile: Profile,
 }
 
 /// A person as of their last login, and their account.

@@ -192,7 +192,7 @@ impl Chain {
 }
 
 /// The registered servers in the order of the cluster's state; those that it does not name are last.
-fn in_order(state: &ClusterState, registered: Vec<Instance>) -> Vec<Instance> {
+pub fn in_order(state: &ClusterState, registered: Vec<Instance>) -> Vec<Instance> {
     let asyncs = state.r#async.iter().flatten();
     let order: Vec<_> =
         state.primary.iter().chain(&state.sync).chain(asyncs).map(persistent_id).collect();
@@ -217,30 +217,4 @@ async fn stop(instance: &Instance) -> Result<(), ClientError> {
 async fn hand_over(primary: &Instance) -> Result<(), ClientError> {
     let request = Request::new(Method::POST, "/failover").json(&FailoverRequest::default())?;
     api_of(primary, STATUS_TIMEOUT)?.send(request).await.map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_order_is_that_of_the_data_volumes() {
-        let server = |addr: &str, id: &str| Instance::new("tcp", addr).with_meta("POSTGRES_ID", id);
-        let state = ClusterState {
-            primary: Some(server("10.0.0.1:5432", "p")),
-            sync: Some(server("10.0.0.2:5432", "s")),
-            r#async: Some(vec![server("10.0.0.3:5432", "a")]),
-            ..ClusterState::default()
-        };
-        // The primary's job was restarted with another address, and a new server is not in the state yet.
-        let registered = vec![
-            server("10.0.0.9:5432", "new"),
-            server("10.0.0.3:5432", "a"),
-            server("10.0.0.4:5432", "p"),
-            server("10.0.0.2:5432", "s"),
-        ];
-        let sorted = in_order(&state, registered);
-        let ids: Vec<_> = sorted.iter().map(persistent_id).collect();
-        assert_eq!(ids, ["p", "s", "a", "new"]);
-    }
 }

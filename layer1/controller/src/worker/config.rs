@@ -12,7 +12,7 @@ use crate::config::{CertificateSettings, ConfigError, MAX_MIN_UPTIME};
 /// How long a claim lasts without being renewed, and so how long the tasks of a killed worker wait.
 const LEASE: Duration = Duration::from_secs(10);
 /// The default of the setting `MIN_UPTIME`.
-const MIN_UPTIME: Duration = Duration::from_secs(5);
+pub const MIN_UPTIME: Duration = Duration::from_secs(5);
 /// How long to wait for a process that listens on the wrong address.
 const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long an image that was built may wait for its release: much longer than any push takes.
@@ -75,23 +75,8 @@ impl Config {
     }
 }
 
-fn min_uptime(setting: Option<String>) -> Result<Duration, ConfigError> {
+pub fn min_uptime(setting: Option<String>) -> Result<Duration, ConfigError> {
     let Some(text) = setting.filter(|text| !text.is_empty()) else { return Ok(MIN_UPTIME) };
     let seconds = text.parse().ok().filter(|seconds| (1..=MAX_MIN_UPTIME).contains(seconds));
     seconds.map(Duration::from_secs).ok_or(ConfigError::MinUptime(text))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_minimum_uptime_is_a_bounded_number_of_seconds() {
-        let read = |text: &str| min_uptime(Some(text.to_owned())).map(|time| time.as_secs());
-        assert_eq!(min_uptime(None).unwrap(), MIN_UPTIME);
-        assert_eq!([read(""), read("1"), read("30")].map(Result::unwrap), [5, 1, 30]);
-        for text in ["0", "31", "-1", "5s"] {
-            assert!(matches!(read(text), Err(ConfigError::MinUptime(given)) if given == text));
-        }
-    }
 }

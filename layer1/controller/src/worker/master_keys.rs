@@ -29,7 +29,7 @@ pub(super) async fn keep_distributing(worker: Worker) {
 
 /// Fails if the list of hosts or the database cannot be read, if a host refuses the keys, or if no host can receive
 /// them. Single hosts that are down are reported elsewhere.
-async fn distribute(hosts: &Hosts, pool: &Pool) -> Result<()> {
+pub async fn distribute(hosts: &Hosts, pool: &Pool) -> Result<()> {
     let hosts = master_keys::read(hosts).await?;
     let mut all = master_keys::union(&hosts);
     // This process may have the last copy. Without the database, the hosts still get each other's keys.
@@ -45,37 +45,4 @@ async fn distribute(hosts: &Hosts, pool: &Pool) -> Result<()> {
     let failures = master_keys::add(lacking, &all).await;
     in_use?;
     if failures.is_empty() { Ok(()) } else { Err(ApiError::conflict(failures.join("; ")).into()) }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use fixture::{FakeDiscoverd, FakeHost};
-    use kit_pg::test_server::TestDatabase;
-    use kit_tasks::Tasks;
-
-    use super::*;
-    use crate::store::MIGRATIONS;
-
-    #[tokio::test]
-    async fn a_round_fails_if_the_hosts_or_the_database_cannot_be_read() {
-        kit_tls::install_provider();
-        let tasks = Tasks::root("test");
-        let discoverd = FakeDiscoverd::start(&tasks).await;
-        let first = FakeHost::start(&tasks, &discoverd).await;
-        let second = FakeHost::start_as("host1", &tasks, &discoverd).await;
-        let keys = BTreeSet::from([MasterKey::generate().unwrap().to_text()]);
-        first.set_master_keys(keys.clone());
-        let hosts = Hosts::new(Some(discoverd.client()));
-
-        let without_tables = TestDatabase::create().await;
-        assert!(distribute(&hosts, without_tables.pool()).await.is_err());
-        assert_eq!(second.master_keys(), keys, "the hosts get each other's keys regardless");
-
-        let database = TestDatabase::migrated(MIGRATIONS).await;
-        distribute(&hosts, database.pool()).await.unwrap();
-        let error = distribute(&Hosts::new(None), database.pool()).await.unwrap_err();
-        assert!(error.message().starts_with("cannot list the hosts"), "{error:?}");
-    }
 }

@@ -6,18 +6,18 @@ use controller_api::{ProcessType, Release};
 
 /// How a job exited.
 #[derive(Clone, Debug, Default)]
-pub(super) struct JobExit<'a> {
+pub struct JobExit<'a> {
     /// The error that its host reported.
-    pub(super) host_error: Option<&'a str>,
-    pub(super) exit_status: Option<i32>,
+    pub host_error: Option<&'a str>,
+    pub exit_status: Option<i32>,
     /// How long it ran, or was up, in seconds.
-    pub(super) lasted: Option<f64>,
+    pub lasted: Option<f64>,
     /// Its release's process, if it still has it.
-    pub(super) process: Option<&'a ProcessType>,
+    pub process: Option<&'a ProcessType>,
 }
 
 /// Why a job exited. Jobs that exited in the same way get the same text.
-pub(super) fn exit_reason(end: &JobExit<'_>) -> String {
+pub fn exit_reason(end: &JobExit<'_>) -> String {
     if let Some(error) = end.host_error.filter(|error| !error.is_empty()) {
         return error.to_owned();
     }
@@ -51,7 +51,7 @@ pub(super) fn readiness_checks(release: &Release) -> BTreeMap<String, String> {
     release.processes.iter().map(|(name, process)| (name.clone(), unmet(name, process))).collect()
 }
 
-fn unmet_check(process: &ProcessType) -> String {
+pub fn unmet_check(process: &ProcessType) -> String {
     let checks: Vec<String> = checks(process, |_| true);
     if !checks.is_empty() {
         return checks.join(", ");
@@ -90,56 +90,4 @@ fn failed_check(port: u16, check: &controller_api::HealthCheck) -> String {
     let path = if check.path.is_empty() { "/" } else { &check.path };
     let status = if check.status == 0 { 200 } else { check.status };
     format!("its health check GET {path} on port {port} does not return status {status}")
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::{HealthCheck, Port, Service};
-
-    use super::*;
-
-    fn process(check: HealthCheck) -> ProcessType {
-        let service = Service { name: "demo-web".to_owned(), create: true, check: Some(check) };
-        let port = Port { port: 8080, proto: "tcp".to_owned(), service: Some(service) };
-        ProcessType { ports: vec![port], ..ProcessType::default() }
-    }
-
-    #[test]
-    fn exit_reasons_are_described() {
-        let killed = process(HealthCheck { kill_down: true, ..HealthCheck::default() });
-        let plain = ProcessType::default();
-        for (host_error, exit_status, lasted, process, words) in [
-            (Some("exec: no such file"), Some(1), None, &plain, "exec: no such file"),
-            (Some(""), Some(3), Some(0.4), &plain, "it exited with status 3"),
-            (None, Some(3), Some(3.2), &plain, "it exited with status 3 after 3 s"),
-            (None, Some(0), None, &plain, "it exited with status 0"),
-            (None, Some(139), None, &plain, "it was killed by signal 11"),
-            (
-                None,
-                Some(137),
-                Some(10.0),
-                &killed,
-                "it was killed after 10 s: nothing accepts connections on port 8080",
-            ),
-            (None, None, None, &plain, "got down job event"),
-        ] {
-            let end = JobExit { host_error, exit_status, lasted, process: Some(process) };
-            assert_eq!(exit_reason(&end), words);
-        }
-    }
-
-    #[test]
-    fn unmet_checks_are_described() {
-        let http = HealthCheck {
-            kind: "http".to_owned(),
-            path: "/health".to_owned(),
-            ..HealthCheck::default()
-        };
-        assert_eq!(
-            unmet_check(&process(http)),
-            "its health check GET /health on port 8080 does not return status 200"
-        );
-        let registered = ProcessType { service: "db".to_owned(), ..ProcessType::default() };
-        assert_eq!(unmet_check(&registered), "it has not been registered in service db");
-    }
 }

@@ -4,23 +4,23 @@
 //! worker that shuts down gives its tasks back; those of a killed one are claimed by others when the claims
 //! expire. Tasks are level-triggered: a worker that takes one over reads the current state and continues from there.
 
-mod ages;
+pub(crate) mod ages;
 mod autoscaling;
-mod chain;
+pub(crate) mod chain;
 mod cleanup;
 mod compose;
-mod config;
+pub(crate) mod config;
 mod deferred_scaling;
 mod deployment;
 mod domain_migration;
 mod encryption;
 mod finish;
 mod garbage;
-mod master_keys;
-mod messages;
+pub(crate) mod master_keys;
+pub(crate) mod messages;
 mod observation;
 mod operation;
-mod requests;
+pub(crate) mod requests;
 mod status;
 mod traffic;
 mod view;

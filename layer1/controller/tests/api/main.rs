@@ -74,6 +74,7 @@ mod sso;
 mod streams;
 mod support;
 mod transfer;
+mod unit;
 mod variables;
 mod volumes;
 mod wildcard;

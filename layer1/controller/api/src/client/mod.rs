@@ -30,7 +30,7 @@ mod lists;
 mod logs;
 mod metrics;
 mod operations;
-mod path;
+pub(crate) mod path;
 mod processes;
 mod quotas;
 mod raw;

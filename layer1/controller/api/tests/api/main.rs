@@ -3,4 +3,5 @@
 #![expect(clippy::unwrap_used, reason = "tests may panic, their helpers too")]
 
 mod jobs;
+mod unit;
 mod wire;

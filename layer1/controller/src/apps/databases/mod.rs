@@ -3,7 +3,7 @@
 
 pub(crate) mod backups;
 mod empty;
-mod servers;
+pub(crate) mod servers;
 pub(crate) mod spread;
 
 use appliance_api::driver::{AloneRequest, FailoverRequest};

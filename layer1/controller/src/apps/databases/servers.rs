@@ -14,7 +14,7 @@ use serde::Serialize;
 /// A server on a host that is down must not delay the response for long.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// The metadata of a server's instance that names its job.
-const META_JOB: &str = "FLYNN_JOB_ID";
+pub const META_JOB: &str = "FLYNN_JOB_ID";
 
 /// The servers of a database, in the order of replication.
 #[derive(Debug)]
@@ -25,12 +25,12 @@ pub(super) struct Chain {
 
 /// A server, and its place in the chain.
 #[derive(Debug)]
-pub(super) struct Server {
+pub struct Server {
     /// The id of its data volume.
-    pub(super) id: String,
-    pub(super) instance: Instance,
-    pub(super) role: &'static str,
-    pub(super) is_registered: bool,
+    pub id: String,
+    pub instance: Instance,
+    pub role: &'static str,
+    pub is_registered: bool,
 }
 
 impl Chain {
@@ -95,7 +95,7 @@ impl Chain {
     }
 }
 
-fn servers(state: &ClusterState, mut registered: Vec<Instance>) -> Vec<Server> {
+pub fn servers(state: &ClusterState, mut registered: Vec<Instance>) -> Vec<Server> {
     let asyncs = state.r#async.iter().flatten().map(|instance| ("async", instance));
     let deposed = state.deposed.iter().map(|instance| ("deposed", instance));
     let primary = state.primary.iter().map(|instance| ("primary", instance));
@@ -114,7 +114,7 @@ fn servers(state: &ClusterState, mut registered: Vec<Instance>) -> Vec<Server> {
 }
 
 /// What identifies a server across restarts: the id of its data volume, else that of its address.
-pub(crate) fn persistent_id(instance: &Instance) -> &str {
+pub fn persistent_id(instance: &Instance) -> &str {
     let is_id = |key: &str| key.ends_with("_ID") && !key.starts_with("FLYNN_");
     let known = instance.meta.iter().find(|(key, _)| is_id(key));
     known.map_or(instance.id.as_str(), |(_, id)| id)
@@ -141,7 +141,7 @@ impl Server {
     }
 
     /// The host of its job.
-    pub(super) fn host(&self) -> String {
+    pub fn host(&self) -> String {
         self.job().map(|job| job.host_part().to_owned()).unwrap_or_default()
     }
 
@@ -179,56 +179,8 @@ impl Server {
 }
 
 /// Older drivers report only a text such as `0/17BB660`.
-fn legacy_position(text: &str) -> Option<u64> {
+pub fn legacy_position(text: &str) -> Option<u64> {
     let (high, low) = text.split_once('/')?;
     let part = |text| u32::from_str_radix(text, 16).map(u64::from).ok();
     Some((part(high)? << 32) | part(low)?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn servers_come_in_the_order_of_replication() {
-        let server = |addr: &str, id: &str| Instance::new("tcp", addr).with_meta("POSTGRES_ID", id);
-        let state = ClusterState {
-            primary: Some(server("10.0.0.1:5432", "p")),
-            sync: Some(server("10.0.0.2:5432", "s")),
-            r#async: Some(vec![server("10.0.0.3:5432", "a")]),
-            deposed: vec![server("10.0.0.4:5432", "d")],
-            ..ClusterState::default()
-        };
-        // The sync's job was restarted at another address, the async's host is off, and one server is new.
-        let registered = vec![
-            server("10.0.0.2:5432", "s"),
-            server("10.0.0.1:5432", "p"),
-            server("10.0.0.9:5432", "n").with_meta(META_JOB, "host9-x"),
-            server("10.0.0.8:5432", "s"),
-        ];
-        let found: Vec<_> = servers(&state, registered)
-            .into_iter()
-            .map(|server| {
-                let (host, there) = (server.host(), server.is_registered);
-                format!("{} {} {} {there} {host}", server.id, server.role, server.instance.addr)
-            })
-            .collect();
-        assert_eq!(
-            found,
-            [
-                "p primary 10.0.0.1:5432 true ",
-                "s sync 10.0.0.8:5432 true ",
-                "a async 10.0.0.3:5432 false ",
-                "d deposed 10.0.0.4:5432 false ",
-                "n unassigned 10.0.0.9:5432 true host9",
-            ]
-        );
-    }
-
-    #[test]
-    fn positions_are_compared_as_numbers() {
-        assert_eq!(legacy_position("0/17BB660"), Some(0x17B_B660));
-        assert_eq!(legacy_position("1/00000010"), Some(0x1_0000_0010));
-        assert!(["", "5", "0/x", "0/123456789"].iter().all(|text| legacy_position(text).is_none()));
-    }
 }

@@ -8,14 +8,14 @@ use crate::apps::routes::migration::moved;
 use crate::config::former_domains::former_name;
 use crate::error::{Error, Result};
 
-pub(crate) type Env = BTreeMap<String, String>;
+pub type Env = BTreeMap<String, String>;
 
 pub(crate) const DOMAIN: &str = "DEFAULT_ROUTE_DOMAIN";
 /// In the order of their deployments: the routers have the new certificate before any name needs it.
 pub(crate) const APPS: [&str; 3] = ["router", "controller", DASHBOARD_APP];
 
 /// An app's variables after the migration. Applying it again changes nothing.
-pub(crate) fn after(migration: &DomainMigration, app: &str, mut env: Env) -> Result<Env> {
+pub fn after(migration: &DomainMigration, app: &str, mut env: Env) -> Result<Env> {
     let DomainMigration { old_domain, domain, .. } = migration;
     let [old, new] =
         [&migration.old_tls_cert, &migration.tls_cert].map(|it| it.clone().unwrap_or_default());
@@ -65,45 +65,4 @@ pub(crate) fn after(migration: &DomainMigration, app: &str, mut env: Env) -> Res
         env.insert(name.to_owned(), new);
     }
     Ok(env)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::former_domains::former;
-
-    fn migrate(app: &str, env: Env, old: &str, new: &str) -> Result<Env> {
-        let (old_domain, domain) = (old.to_owned(), new.to_owned());
-        let migration = DomainMigration { old_domain, domain, ..DomainMigration::default() };
-        let env = after(&migration, app, env)?;
-        assert_eq!(after(&migration, app, env.clone())?, env);
-        Ok(env)
-    }
-
-    #[test]
-    fn former_domains_are_kept_up_to_the_limit() {
-        let mut env = migrate("controller", Env::new(), "flynn.io", "0.test").unwrap();
-        assert_eq!(env["ACME_DIRECTORY"], acme::LETS_ENCRYPT);
-        for n in 1..MAX_FORMER_DOMAINS {
-            let [old, new] = [n - 1, n].map(|n| format!("{n}.test"));
-            env = migrate("controller", env, &old, &new).unwrap();
-        }
-        assert!(migrate("controller", env.clone(), "7.test", "8.test").is_err());
-        let env = migrate("controller", env, "7.test", "flynn.io").unwrap();
-        let domains = former(|name| env.get(name).cloned(), "DOMAIN");
-        assert_eq!((domains.len(), domains[0].as_str()), (MAX_FORMER_DOMAINS, "7.test"));
-    }
-
-    #[test]
-    fn the_dashboard_moves_only_if_it_is_below_the_domain() {
-        for (url, new, want) in [
-            ("https://Dashboard.a.test:8443/", "b.test", "https://dashboard.b.test:8443/"),
-            ("https://dashboard.a.test", "in.a.test", "https://dashboard.in.a.test"),
-            ("https://admin.data.test", "b.test", "https://admin.data.test"),
-        ] {
-            let env = Env::from([(DASHBOARD_URL_VARIABLE.to_owned(), url.to_owned())]);
-            let env = migrate(DASHBOARD_APP, env, "a.test", new).unwrap();
-            assert_eq!(env[DASHBOARD_URL_VARIABLE], want);
-        }
-    }
 }

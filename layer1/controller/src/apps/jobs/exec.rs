@@ -72,7 +72,7 @@ pub(crate) async fn exec(
     Ok(response)
 }
 
-fn command(wanted: &NewExec, is_slug: bool) -> Vec<String> {
+pub fn command(wanted: &NewExec, is_slug: bool) -> Vec<String> {
     // Images may not have bash. Without arguments the host chooses a shell.
     let shell = if is_slug { "bash" } else { "/bin/sh" };
     let mut args = match wanted.script.as_str() {
@@ -329,24 +329,4 @@ fn forward(
             () = revoked => tracing::info!("ending a command, because its client has lost access"),
         }
     });
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_of_slugs_get_the_buildpack_profile() {
-        for (args, script, image, slug) in [
-            (&[][..], "", "", "/runner/init bash"),
-            (&["ls", "-l"], "", "ls -l", "/runner/init ls -l"),
-            (&[], "a|b", "/bin/sh -c a|b", "/runner/init bash -c a|b"),
-            (&["/runner/init", "ls"], "", "/runner/init ls", "/runner/init ls"),
-        ] {
-            let args = args.iter().map(ToString::to_string).collect();
-            let wanted = NewExec { args, script: script.to_owned(), ..NewExec::default() };
-            assert_eq!(command(&wanted, false).join(" "), image);
-            assert_eq!(command(&wanted, true).join(" "), slug);
-        }
-    }
 }

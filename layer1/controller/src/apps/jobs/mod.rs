@@ -6,7 +6,7 @@ pub(crate) mod fencing;
 pub(crate) mod host_call;
 pub(crate) mod kill;
 pub(crate) mod log;
-mod original_client;
+pub(crate) mod original_client;
 pub(crate) mod run;
 
 use axum::extract::Path;

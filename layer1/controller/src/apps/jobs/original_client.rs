@@ -7,7 +7,7 @@ use crate::error::{Error, Result, optional};
 use crate::store;
 
 const BLOB_STORE: &str = "blobstore";
-const BLOB_STORE_URL: &str = "http://blobstore.discoverd";
+pub const BLOB_STORE_URL: &str = "http://blobstore.discoverd";
 
 /// Returns the app, release and request to run in place of the given ones.
 ///
@@ -61,7 +61,7 @@ fn is_cluster_backup(app: &App, request: &NewJob) -> bool {
 }
 
 /// The file job's command for a `curl` command that downloads or uploads one layer or manifest.
-fn file_job(curl: &[String]) -> Option<Vec<String>> {
+pub fn file_job(curl: &[String]) -> Option<Vec<String>> {
     let has = |words: &[&str]| curl.iter().any(|arg| words.contains(&arg.as_str()));
     let name = curl.iter().find_map(|arg| arg.strip_prefix(BLOB_STORE_URL))?;
     let file = name.strip_prefix("/slugs/").or_else(|| name.strip_prefix("/tarreceive/"))?;
@@ -83,33 +83,4 @@ fn file_job(curl: &[String]) -> Option<Vec<String>> {
     let mut args = vec!["/bin/flynn-component", "file", command, name];
     args.extend(has(&["-i", "--include"]).then_some("--include"));
     Some(args.into_iter().map(str::to_owned).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_transfers_of_layers_and_manifests_are_translated() {
-        let layer = "/slugs/layers/0a.squashfs";
-        let put = Some("put /slugs/layers/0a.squashfs");
-        for (options, name, want) in [
-            (
-                "--include --http1.1 --location --raw",
-                layer,
-                Some("get /slugs/layers/0a.squashfs --include"),
-            ),
-            ("--request PUT --upload-file -", layer, put),
-            ("-XPUT --data-binary @-", layer, put),
-            ("-T -", "/tarreceive/images/0a.json", Some("put /tarreceive/images/0a.json")),
-            ("-X DELETE", layer, None),
-            ("-s", "/repos/0a.tar", None),
-            ("-s", "/slugs/layers/../../repos/0a.squashfs", None),
-            ("-s", ".example/slugs/layers/0a.squashfs", None),
-        ] {
-            let curl = format!("curl {options} {BLOB_STORE_URL}{name}");
-            let args = file_job(&curl.split(' ').map(str::to_owned).collect::<Vec<_>>());
-            assert_eq!(args.map(|args| args[2..].join(" ")).as_deref(), want, "{curl}");
-        }
-    }
 }

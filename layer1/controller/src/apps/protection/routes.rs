@@ -87,23 +87,11 @@ pub(crate) fn check_maintenance(app: &App, update: &MaintenanceUpdate) -> Result
 }
 
 /// The blob store trusts the addresses of hosts, and cannot tell a router's TCP connection from a host's.
-fn check_target(route: &Route) -> Result<()> {
+pub fn check_target(route: &Route) -> Result<()> {
     if route.kind != RouteKind::Tcp || !route.service.eq_ignore_ascii_case("blobstore") {
         return Ok(());
     }
     Err(Error::invalid(
         "cannot route TCP to the service blobstore: it would expose all apps' layers without a key. Use an HTTP route",
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tcp_routes_to_the_blob_store_are_refused() {
-        assert!(check_target(&Route::tcp(0, "blobstore")).is_err());
-        assert!(check_target(&Route::tcp(0, "shop-web")).is_ok());
-        assert!(check_target(&Route::http("blobs.example", "blobstore")).is_ok());
-    }
 }

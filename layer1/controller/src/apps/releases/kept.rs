@@ -6,7 +6,7 @@
 //! current release at once, and a second deployment then tries the build. An app with code deploys its kept build only
 //! on request (`redeploy`). Deploying any other code discards it.
 
-mod merge;
+pub(crate) mod merge;
 
 use controller_api::{
     App, Deployment, DeploymentStatus, EventType, META_IMAGE, NewJob, Partition, ProcessCounts,

@@ -20,7 +20,7 @@ use crate::store::{self, rows};
 const RESERVED_APPS: [&str; 4] = ["flynn", "mysql", "router", "scheduler"];
 
 /// Whether a service is named after the app, by its current name or a former one.
-pub(super) fn contains(app: &App, service: &str) -> bool {
+pub fn contains(app: &App, service: &str) -> bool {
     own_prefix(app, service).is_some() && !is_platform_service(service)
 }
 
@@ -123,20 +123,4 @@ async fn is_free(change: &Change<'_>, app: &App, service: &str, is_used: bool) -
     Ok(!is_shared
         && !store::services::is_taken(db, service).await?
         && !store::sharing::is_routed_by_other(db, &id, service).await?)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_app_has_the_services_that_are_named_after_it() {
-        let app = App { former_names: vec!["flynn".to_owned()], ..App::named("shop") };
-        for service in ["shop", "shop-web", "shop--api-web", "shop-api-web", "flynn-web"] {
-            assert!(contains(&app, service), "{service}");
-        }
-        for service in ["", "shops", "other-web", "shop-api--web", "flynn-host", "logaggregator"] {
-            assert!(!contains(&app, service), "{service}");
-        }
-    }
 }

@@ -4,8 +4,8 @@
 //!
 //! Both releases refer to the same artifacts, which are deleted only with the last release that uses them.
 
-mod build;
-mod command;
+pub(crate) mod build;
+pub(crate) mod command;
 
 pub(crate) use self::build::is_slug;
 pub(super) use self::command::job as release_command;

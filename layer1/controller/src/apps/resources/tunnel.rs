@@ -33,7 +33,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Counts the open connections of each app and of each team.
 #[derive(Clone, Debug)]
-pub(crate) struct Slots {
+pub struct Slots {
     apps: Shares,
     teams: Shares,
 }
@@ -49,7 +49,7 @@ impl Default for Slots {
 
 impl Slots {
     /// The connection is counted until the result is dropped.
-    fn take(&self, app: &AppId, team: &str) -> Result<[Share; 2], ApiError> {
+    pub fn take(&self, app: &AppId, team: &str) -> Result<[Share; 2], ApiError> {
         let take = |pool: &Shares, caller, owner| {
             pool.try_take(caller).map_err(|full| {
                 let (owner, limit) = match full {
@@ -115,25 +115,5 @@ async fn until_replaced(controller: &Controller, service: &str, address: &str) {
         if databases::primary_address(controller, service).await.is_ok_and(|now| now != address) {
             return;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn connections_are_limited_per_app_per_team_and_in_total() {
-        let (slots, mut open) = (Slots::default(), Vec::new());
-        let refuser = |app: &AppId, team| slots.take(app, team).unwrap_err().message;
-        for (team, next) in [("red", "the team"), ("blue", "the controller")] {
-            for app in [AppId::random(), AppId::random()] {
-                open.extend((0..MAX_CONNECTIONS).map(|_| slots.take(&app, team).unwrap()));
-                assert!(refuser(&app, team).starts_with("the app has reached"));
-            }
-            assert!(refuser(&AppId::random(), team).starts_with(next));
-        }
-        open.pop();
-        slots.take(&AppId::random(), "green").unwrap();
     }
 }

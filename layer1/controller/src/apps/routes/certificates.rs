@@ -38,7 +38,7 @@ pub(crate) fn warnings(cert: &str, domain: &str) -> Vec<String> {
         .unwrap_or_default()
 }
 
-fn problems(leaf: &Leaf, domain: &str, now: Wall) -> Vec<String> {
+pub fn problems(leaf: &Leaf, domain: &str, now: Wall) -> Vec<String> {
     let mut problems = Vec::new();
     if leaf.not_after < now {
         let since = date(leaf.not_after);
@@ -65,39 +65,4 @@ fn problems(leaf: &Leaf, domain: &str, now: Wall) -> Vec<String> {
 fn date(time: Wall) -> String {
     let time: DateTime<Utc> = (SystemTime::UNIX_EPOCH + time.since_epoch()).into();
     time.format("%Y-%m-%d").to_string()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::time::Duration;
-
-    #[test]
-    fn invalid_certificates_cause_warnings() {
-        let day = |day: u64| Wall::from_epoch(Duration::from_secs(day * 86_400));
-        let names = vec!["a.example".to_owned(), "*.b.example".to_owned()];
-        let leaf = Leaf { names, not_before: day(10), not_after: day(20) };
-        let refuses = "browsers will reject it";
-        for (domain, now, want) in [
-            ("a.example", 15, vec![]),
-            ("x.b.example", 15, vec![]),
-            ("a.example", 21, vec![format!("the certificate expired on 1970-01-21: {refuses}")]),
-            (
-                "a.example",
-                9,
-                vec![format!(
-                    "the certificate is not valid before 1970-01-11: {refuses} until then"
-                )],
-            ),
-            (
-                "c.example",
-                15,
-                vec![format!(
-                    "the certificate is for a.example, *.b.example, not for c.example: {refuses}"
-                )],
-            ),
-        ] {
-            assert_eq!(problems(&leaf, domain, day(now)), want, "{domain} on day {now}");
-        }
-    }
 }

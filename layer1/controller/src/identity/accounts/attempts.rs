@@ -41,13 +41,13 @@ impl<S: Sync> FromRequestParts<S> for ClientAddress {
 
 /// The router discards `X-Forwarded-For` unless its peer is a trusted proxy, and then appends the peer. The last
 /// element is therefore the router's, and the one before it, if any, a trusted proxy's. Clients can choose the rest.
-pub(crate) fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
+pub fn forwarded_for(headers: &HeaderMap) -> Option<IpAddr> {
     let lines = headers.get_all("x-forwarded-for").iter().rev();
     let elements = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
     elements.take(2).map_while(|text| str::from_utf8(text).ok()?.trim().parse().ok()).last()
 }
 
-fn network(address: IpAddr) -> String {
+pub fn network(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => format!("{}/64", Ipv6Addr::from(address.to_bits() >> 64 << 64)),
@@ -135,28 +135,4 @@ fn too_many(Attempts { minutes, .. }: Attempts) -> Error {
         "too many failed login attempts: try again in {minutes} min, or ask a cluster admin for a reset link"
     );
     ApiError::rate_limited(text).with_retry(false).into()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_router_and_its_trusted_proxy_name_the_client() {
-        for (lines, expected) in [
-            (&[][..], None),
-            (&["192.0.2.1"], Some("192.0.2.1")),
-            (&["203.0.113.9, 192.0.2.1, 10.0.0.1"], Some("192.0.2.1")),
-            (&["203.0.113.9", "192.0.2.1", "10.0.0.1"], Some("192.0.2.1")),
-            (&["203.0.113.9, unknown, 10.0.0.1"], Some("10.0.0.1")),
-            (&["::ffff:192.0.2.1"], Some("192.0.2.1")),
-            (&["2001:db8:1:2:3:4:5:6"], Some("2001:db8:1:2::/64")),
-        ] {
-            let mut headers = HeaderMap::new();
-            for line in lines {
-                headers.append("x-forwarded-for", line.parse().unwrap());
-            }
-            assert_eq!(forwarded_for(&headers).map(network).as_deref(), expected, "{lines:?}");
-        }
-    }
 }

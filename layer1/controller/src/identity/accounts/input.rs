@@ -5,11 +5,11 @@ use controller_api::MIN_PASSWORD_LENGTH;
 
 use crate::error::{Error, Result};
 
-const MAX_EMAIL: usize = 254;
+pub const MAX_EMAIL: usize = 254;
 const MAX_PASSWORD_LENGTH: usize = 256;
 const MAX_LINE: usize = 500;
 const MAX_NAME: usize = 100;
-const MAX_TEAM_NAME: usize = 63;
+pub const MAX_TEAM_NAME: usize = 63;
 
 /// The start of a name, in quotes, for an error message.
 pub(crate) fn quoted(name: &str) -> String {
@@ -17,7 +17,7 @@ pub(crate) fn quoted(name: &str) -> String {
 }
 
 /// The address in lower case. Only ASCII is accepted, so that no address can imitate another with similar letters.
-pub(super) fn email(text: &str) -> Result<String> {
+pub fn email(text: &str) -> Result<String> {
     let consists_of = |part: &str, symbols: &str| {
         !part.is_empty() && part.chars().all(|c| c.is_ascii_alphanumeric() || symbols.contains(c))
     };
@@ -39,7 +39,7 @@ pub(super) fn new_password(field: &str, password: &str) -> Result<()> {
 }
 
 /// The name of a token or session, which listings and the audit log show.
-pub(super) fn token_name(name: &str) -> Result<&str> {
+pub fn token_name(name: &str) -> Result<&str> {
     let is_allowed = |c: char| c.is_alphanumeric() || " ._-:/".contains(c);
     if name.trim().is_empty() || name.chars().count() > MAX_NAME || !name.chars().all(is_allowed) {
         let what = format!("must have 1 to {MAX_NAME} letters, digits, spaces or any of ._-:/");
@@ -48,7 +48,7 @@ pub(super) fn token_name(name: &str) -> Result<&str> {
     Ok(name)
 }
 
-pub(super) fn team_name(name: &str) -> Result<()> {
+pub fn team_name(name: &str) -> Result<()> {
     let is_word = |word: &str| {
         !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
     };
@@ -100,45 +100,13 @@ pub(crate) fn is_secure_url(url: &str) -> bool {
 }
 
 /// The end of a lifetime in seconds that begins now.
-pub(super) fn expiry(seconds: u64, max: TimeDelta) -> Result<DateTime<Utc>> {
+pub fn expiry(seconds: u64, max: TimeDelta) -> Result<DateTime<Utc>> {
     let lifetime = i64::try_from(seconds).ok().and_then(TimeDelta::try_seconds);
     match lifetime.filter(|lifetime| seconds > 0 && *lifetime <= max) {
         Some(lifetime) => Ok(Utc::now() + lifetime),
         None => {
             let what = format!("must be between 1 second and {} days", max.num_days());
             Err(Error::field("expires_in", what))
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn addresses_and_names_are_validated() {
-        assert_eq!(email("Dev+ci@Example.com").unwrap(), "dev+ci@example.com");
-        let long = format!("{}@example.com", "a".repeat(MAX_EMAIL));
-        for text in ["", "dev", "@a", "a@", "a@b@c", "a b@c", "a@b.", "a\0@b", "d\u{435}v@a", &long]
-        {
-            assert!(email(text).is_err(), "{text:?}");
-        }
-        assert!(token_name("ci: shop/main").is_ok());
-        for name in ["", " ", "a\nb", "\u{1b}[2J", "ci) admin@example.com (token x"] {
-            assert!(token_name(name).is_err(), "{name:?}");
-        }
-        assert!(team_name("shop-2").is_ok());
-        for name in ["", "-a", "a--b", "Shop", "a/b", &"a".repeat(MAX_TEAM_NAME + 1)] {
-            assert!(team_name(name).is_err(), "{name:?}");
-        }
-    }
-
-    #[test]
-    fn lifetimes_are_bounded() {
-        let day = TimeDelta::days(1);
-        assert!(expiry(86_400, day).unwrap() > Utc::now());
-        for seconds in [0, 86_401, u64::MAX / 2, u64::MAX] {
-            assert!(expiry(seconds, day).is_err(), "{seconds}");
         }
     }
 }

@@ -8,7 +8,7 @@
 
 pub(crate) mod acceptance;
 pub(crate) mod approvals;
-mod attempts;
+pub(crate) mod attempts;
 pub(crate) mod credentials;
 pub(crate) mod grants;
 pub(crate) mod input;
@@ -23,7 +23,7 @@ pub(crate) mod sso;
 pub(crate) mod sso_settings;
 pub(crate) mod teams;
 pub(crate) mod tokens;
-mod totp;
+pub(crate) mod totp;
 pub(crate) mod trust_rules;
 pub(crate) mod users;
 mod verification;

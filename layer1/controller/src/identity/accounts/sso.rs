@@ -31,7 +31,7 @@ const MAX_IDENTITIES: i64 = 10_000;
 
 /// The email address that the provider reports.
 #[derive(Debug)]
-pub(crate) struct Email {
+pub struct Email {
     pub(crate) address: String,
     pub(crate) is_verified: bool,
 }

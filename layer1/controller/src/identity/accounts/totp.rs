@@ -5,7 +5,7 @@ use aws_lc_rs::{constant_time, hmac};
 use controller_api::TotpEnrollment;
 use kit_http::encode_component;
 
-const STEP_SECONDS: i64 = 30;
+pub const STEP_SECONDS: i64 = 30;
 
 /// A secret of the length that RFC 4226 recommends.
 pub(super) fn new_secret() -> [u8; 20] {
@@ -13,7 +13,7 @@ pub(super) fn new_secret() -> [u8; 20] {
 }
 
 /// The secret in the forms that authenticator apps read.
-pub(super) fn enrollment(secret: &[u8], issuer: &str, email: &str) -> TotpEnrollment {
+pub fn enrollment(secret: &[u8], issuer: &str, email: &str) -> TotpEnrollment {
     let secret = data_encoding::BASE32_NOPAD.encode(secret);
     let (issuer, email) = (encode_component(issuer), encode_component(email));
     let url = format!("otpauth://totp/{issuer}:{email}?secret={secret}&issuer={issuer}");
@@ -21,7 +21,7 @@ pub(super) fn enrollment(secret: &[u8], issuer: &str, email: &str) -> TotpEnroll
 }
 
 /// The time step of a code that is valid at the Unix time `now`. Clocks may differ by one step.
-pub(super) fn matching_step(secret: &[u8], given: &str, now: i64) -> Option<i64> {
+pub fn matching_step(secret: &[u8], given: &str, now: i64) -> Option<i64> {
     // Apps show the digits in two groups.
     let given = given.replace(' ', "");
     let current = now / STEP_SECONDS;
@@ -38,45 +38,4 @@ fn code(secret: &[u8], step: i64) -> String {
     let at = usize::from(tag[19] & 0xf);
     let number = u32::from_be_bytes([tag[at] & 0x7f, tag[at + 1], tag[at + 2], tag[at + 3]]);
     format!("{:06}", number % 1_000_000)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const SECRET: &[u8] = b"12345678901234567890";
-
-    #[test]
-    fn codes_match_the_vectors_of_rfc_6238() {
-        for (time, eight_digits) in [
-            (59, "94287082"),
-            (1_111_111_109, "07081804"),
-            (1_111_111_111, "14050471"),
-            (1_234_567_890, "89005924"),
-            (2_000_000_000, "69279037"),
-            (20_000_000_000, "65353130"),
-        ] {
-            assert_eq!(matching_step(SECRET, &eight_digits[2..], time), Some(time / 30), "{time}");
-        }
-    }
-
-    #[test]
-    fn a_code_is_valid_for_one_step_before_and_after_its_own() {
-        let steps = [-60, -30, 0, 30, 60].map(|late| {
-            matching_step(SECRET, "005 924", 1_234_567_890 + late).map(|step| step * STEP_SECONDS)
-        });
-        let own = Some(1_234_567_890);
-        assert_eq!(steps, [None, own, own, own, None]);
-        for given in ["", "5924", "89005924"] {
-            assert_eq!(matching_step(SECRET, given, 1_234_567_890), None);
-        }
-    }
-
-    #[test]
-    fn the_url_names_the_cluster_and_the_account() {
-        assert_eq!(
-            enrollment(SECRET, "Flynn", "dev@localhost").url,
-            "otpauth://totp/Flynn:dev%40localhost?secret=GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ&issuer=Flynn"
-        );
-    }
 }

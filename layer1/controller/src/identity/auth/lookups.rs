@@ -14,7 +14,7 @@ const MAX_TOTAL: usize = kit_pg::DEFAULT_SIZE / 2;
 const MAX_PER_ADDRESS: usize = MAX_TOTAL / 2;
 
 #[derive(Debug)]
-pub(crate) struct Lookups {
+pub struct Lookups {
     total: Semaphore,
     /// A queue exists while a lookup runs or waits in it.
     queues: Mutex<HashMap<Option<IpAddr>, Weak<Semaphore>>>,
@@ -28,7 +28,7 @@ impl Default for Lookups {
 
 impl Lookups {
     /// The permission for one lookup, until it is dropped. Callers without an address share one queue.
-    pub(crate) async fn acquire(&self, address: Option<IpAddr>) -> impl Sized + Send {
+    pub async fn acquire(&self, address: Option<IpAddr>) -> impl Sized + Send {
         let turn = self.queue(address.map(client_network)).acquire_owned().await;
         (self.total.acquire().await, turn)
     }
@@ -42,24 +42,5 @@ impl Lookups {
         let queue = Arc::new(Semaphore::new(MAX_PER_ADDRESS));
         queues.insert(network, Arc::downgrade(&queue));
         queue
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::FutureExt as _;
-
-    use super::*;
-
-    #[test]
-    fn a_flood_from_one_network_does_not_delay_other_addresses() {
-        let lookups = Lookups::default();
-        let acquire = |address: &str| Box::pin(lookups.acquire(address.parse().ok()));
-        let mut flood = Vec::from_iter((0..100).map(|host| acquire(&format!("2001:db8::{host}"))));
-        let mut running = Vec::from_iter(flood.iter_mut().filter_map(|it| it.now_or_never()));
-        assert!(acquire("192.0.2.1").now_or_never().is_some());
-        let next = &mut flood[running.len()];
-        running.pop();
-        assert!(next.now_or_never().is_some());
     }
 }

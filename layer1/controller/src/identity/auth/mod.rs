@@ -5,7 +5,7 @@
 mod caller;
 mod guard;
 mod keys;
-mod lookups;
+pub(crate) mod lookups;
 mod principal;
 mod revocation;
 

@@ -3,7 +3,7 @@
 
 mod cache;
 pub(crate) mod components;
-mod rules;
+pub(crate) mod rules;
 
 use std::collections::BTreeSet;
 

@@ -13,14 +13,14 @@ const MAX_LINE: usize = 4096;
 const MAX_COMMENT: usize = 100;
 
 /// A new private Ed25519 key.
-pub(crate) fn generate() -> Result<String> {
+pub fn generate() -> Result<String> {
     let key = PrivateKey::from(Ed25519Keypair::from_seed(&rand::random()));
     let text = key.to_openssh(LineEnding::LF).map_err(|error| Error::internal(&error))?;
     Ok(text.as_str().to_owned())
 }
 
 /// The public key of a private one, and its fingerprint.
-pub(crate) fn public_part(private_key: &str) -> Result<(String, String)> {
+pub fn public_part(private_key: &str) -> Result<(String, String)> {
     let key = PrivateKey::from_openssh(private_key).map_err(|error| Error::internal(&error))?;
     describe(key.public_key())
 }
@@ -32,7 +32,7 @@ fn describe(key: &PublicKey) -> Result<(String, String)> {
 }
 
 /// Reads a user's public key. An error never repeats the text, which may be a private key.
-pub(super) fn parse(text: &str) -> Result<SshKey> {
+pub fn parse(text: &str) -> Result<SshKey> {
     let text = text.trim_start_matches('\u{feff}').trim();
     if text.contains("PRIVATE KEY") {
         return Err(Error::field("key", "is a private key: use the file that ends with .pub"));
@@ -72,17 +72,4 @@ pub(super) fn parse(text: &str) -> Result<SshKey> {
     let (key, fingerprint) = describe(&parsed)?;
     let comment = single_line(line.splitn(3, ' ').nth(2).unwrap_or_default(), MAX_COMMENT);
     Ok(SshKey { key, fingerprint, comment, ..SshKey::default() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn tabs_and_comment_lines_are_accepted() {
-        let (key, _) = public_part(&generate().unwrap()).unwrap();
-        let text = format!("# laptop\r\n\r\n{}\tada at home\r\n", key.replace(' ', " \t"));
-        let parsed = parse(&text).unwrap();
-        assert_eq!((parsed.key, parsed.comment.as_str()), (key, "ada at home"));
-    }
 }

@@ -1,6 +1,6 @@
 //! The job of a drill: it downloads the newest backup, verifies it, and loads everything in it as a restore would.
 
-mod postgres;
+pub(crate) mod postgres;
 mod resources;
 
 use std::fmt::Display;

@@ -22,8 +22,8 @@ pub(super) const DRILL_KEY: &str = "BACKUP_DRILL_KEY";
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// A tenth of a host's disk stays free, but no more than this. Databases become read-only with less.
 const MAX_RESERVE: u64 = 5 << 30;
-const MIN_SCRATCH: u64 = 16 << 20;
-const MAX_SCRATCH: u64 = 2 << 40;
+pub const MIN_SCRATCH: u64 = 16 << 20;
+pub const MAX_SCRATCH: u64 = 2 << 40;
 /// For a host that does not report its free space.
 const DEFAULT_SCRATCH: u64 = 2 << 30;
 
@@ -82,22 +82,7 @@ async fn available(host: &Host) -> u64 {
 }
 
 /// It is rounded down by up to a third, because a host keeps a template for each size.
-fn scratch_size(free: u64, total: u64) -> u64 {
+pub fn scratch_size(free: u64, total: u64) -> u64 {
     let size = free.saturating_sub((total / 10).min(MAX_RESERVE)).clamp(MIN_SCRATCH, MAX_SCRATCH);
     size & (0b11 << (size.ilog2() - 1))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_full_scratch_disk_leaves_the_reserve_of_the_host() {
-        let gib = 1 << 30;
-        assert_eq!(scratch_size(30 * gib, 100 * gib), 24 * gib);
-        assert_eq!(scratch_size(28 * gib, 100 * gib), 16 * gib);
-        assert_eq!(scratch_size(3 * gib, 10 * gib), 2 * gib);
-        assert_eq!(scratch_size(4 * gib, 100 * gib), MIN_SCRATCH);
-        assert_eq!(scratch_size(u64::MAX, u64::MAX), MAX_SCRATCH);
-    }
 }

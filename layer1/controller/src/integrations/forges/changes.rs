@@ -122,7 +122,7 @@ impl RepositoryApi {
 }
 
 /// Gitea lists the files of a merge against its first parent, so only such a chain has all changes since `base`.
-fn descends_by_first_parents(commits: &[Value], base: &str, head: &str) -> bool {
+pub fn descends_by_first_parents(commits: &[Value], base: &str, head: &str) -> bool {
     let parent =
         |id: &str| commits.iter().find(|it| it["sha"] == id)?["parents"][0]["sha"].as_str();
     std::iter::successors(Some(head), |id| parent(id)).take(commits.len() + 1).any(|id| id == base)
@@ -137,19 +137,4 @@ fn names(files: &Value, fields: &[&str]) -> Option<Vec<String>> {
         (!names.is_empty()).then_some(names)
     };
     Some(files.as_array()?.iter().map(of_file).collect::<Option<Vec<_>>>()?.concat())
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::descends_by_first_parents;
-
-    #[test]
-    fn a_merge_that_may_discard_the_deployed_commit_is_not_compared() {
-        let commit = |id, parents: [&str; 2]| json!({"sha": id, "parents": parents.map(|it| json!({"sha": it}))});
-        let merged = [commit("c", ["b", "x"]), commit("b", ["a", "y"])];
-        assert!(descends_by_first_parents(&merged, "a", "c"));
-        assert!(!descends_by_first_parents(&merged, "x", "c"));
-    }
 }

@@ -6,18 +6,18 @@
 
 mod api;
 mod branch_build;
-mod changes;
+pub(crate) mod changes;
 pub(crate) mod connect;
 mod github;
 pub(crate) mod github_apps;
 pub(crate) mod hooks;
 mod keys;
 mod link;
-mod repository;
+pub(crate) mod repository;
 mod statuses;
 pub(crate) mod sync;
-mod watch;
-mod webhook;
+pub(crate) mod watch;
+pub(crate) mod webhook;
 
 use std::time::Duration;
 

@@ -9,10 +9,10 @@ use crate::error::{Error, Result};
 const MAX_PATTERNS: usize = 50;
 const MAX_PATTERN: usize = 200;
 /// GitHub's comparisons end after this many files, without saying so.
-pub(super) const MAX_FILES: usize = 300;
+pub const MAX_FILES: usize = 300;
 
 /// Returns the patterns without surrounding spaces.
-pub(super) fn check(patterns: &[String]) -> Result<Vec<String>> {
+pub fn check(patterns: &[String]) -> Result<Vec<String>> {
     if patterns.len() > MAX_PATTERNS {
         return Err(Error::field(
             "watch_paths",
@@ -36,7 +36,7 @@ pub(super) fn check(patterns: &[String]) -> Result<Vec<String>> {
 }
 
 /// Whether none of the changed files is watched. A push without files is a request to deploy again.
-pub(super) fn ignores(patterns: &[String], files: &[String]) -> bool {
+pub fn ignores(patterns: &[String], files: &[String]) -> bool {
     let rules: Result<Vec<_>, _> = patterns.iter().map(|pattern| compile(pattern)).collect();
     let Ok(rules @ [(_, starts_with_exclusion), ..]) = rules.as_deref() else { return false };
     let is_watched = |file: &String| {
@@ -67,47 +67,4 @@ fn compile(pattern: &str) -> Result<(GlobSet, bool), String> {
         globs.add(glob.map_err(|error| error.kind().to_string())?);
     }
     Ok((globs.build().map_err(|error| error.kind().to_string())?, pattern.starts_with('!')))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn words(text: &str) -> Vec<String> {
-        text.split_whitespace().map(str::to_owned).collect()
-    }
-
-    #[test]
-    fn only_known_and_unwatched_files_are_ignored() {
-        for (patterns, files, want) in [
-            ("apps/b", "apps/a/x apps/bb/x b", true),
-            ("apps/b", "apps/a/x apps/b/.src/x", false),
-            ("./apps/b/ /yarn.lock", "yarn.lock", false),
-            ("apps/*/package.json", "apps/a/b/package.json", true),
-            ("{apps/b,lib}", "lib/x", false),
-            ("*.lock", "apps/a/yarn.lock", true),
-            ("**/*.lock", "apps/a/yarn.lock", false),
-            ("apps/b !**/*.md", "apps/b/README.md", true),
-            ("apps/b !**/*.md apps/b/pages", "apps/b/pages/a.md", false),
-            ("!docs", "docs/a.md", true),
-            ("!docs", "docs/a.md main.go", false),
-            ("apps/b", "", false),
-            ("apps/b", &"x ".repeat(MAX_FILES), false),
-            ("", "x", false),
-            ("a[", "x", false),
-        ] {
-            assert_eq!(ignores(&words(patterns), &words(files)), want, "{patterns}: {files}");
-        }
-    }
-
-    #[test]
-    fn patterns_that_cannot_match_are_refused() {
-        for pattern in
-            ["", "!", ".", "/", "../a", "a//b", "a\\b", "a,b", "a[", "{a", "a\0", &"a".repeat(201)]
-        {
-            assert!(check(&[pattern.to_owned()]).is_err(), "{pattern}");
-        }
-        assert!(check(&words(&"a ".repeat(51))).is_err());
-        assert_eq!(check(&[" a b ".to_owned()]).unwrap(), ["a b"]);
-    }
 }

@@ -2,9 +2,6 @@
 //!
 //! The kind of forge is never taken from a request: Gitea sends GitHub's headers too.
 
-#[cfg(test)]
-mod tests;
-
 use aws_lc_rs::{constant_time, hmac};
 use chrono::{DateTime, Utc};
 use controller_api::ForgeType;
@@ -17,11 +14,11 @@ pub(super) const SIGNING_PREFIX: &str = "whsec_";
 /// Characters that are kept of a title or a name.
 const MAX_TEXT: usize = 200;
 /// The smallest limit that GitHub has documented for the commits of a push event.
-const MAX_COMMITS: usize = 20;
+pub const MAX_COMMITS: usize = 20;
 
 /// Why a request is not accepted as a webhook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Rejection {
+pub enum Rejection {
     #[error("the header {0} is missing: enter the secret in the webhook's settings")]
     Unsigned(&'static str),
     #[error("the header {0} does not match the webhook's secret")]
@@ -39,16 +36,16 @@ pub(super) enum Rejection {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Webhook {
+pub struct Webhook {
     /// The forge's name of the event.
     pub(super) name: String,
     /// The repository's ID and path, unless the event is about something else.
     pub(super) repository: Option<(u64, String)>,
-    pub(super) event: Event,
+    pub event: Event,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Event {
+pub enum Event {
     Push(Push),
     PullRequest(PullRequest),
     Ping,
@@ -56,33 +53,33 @@ pub(super) enum Event {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Push {
-    pub(super) reference: String,
-    pub(super) before: String,
+pub struct Push {
+    pub reference: String,
+    pub before: String,
     /// `None` if the ref was deleted.
-    pub(super) after: Option<String>,
+    pub after: Option<String>,
     /// The files in which `after` differs from `before`, if the webhook lists them all.
-    pub(super) files: Option<Vec<String>>,
+    pub files: Option<Vec<String>>,
 }
 
 /// A pull request's state at the time of an event.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PullRequest {
-    pub(crate) number: u32,
-    pub(crate) title: String,
-    pub(crate) author: String,
+pub struct PullRequest {
+    pub number: u32,
+    pub title: String,
+    pub author: String,
     /// Empty if the forge sent none: GitLab does so when the request has no commits, or its source is gone.
-    pub(crate) commit: String,
+    pub commit: String,
     /// The head branch, if it is in the repository itself. Its commits are then from people with write access.
-    pub(crate) own_branch: Option<String>,
-    pub(crate) base_branch: String,
-    pub(crate) is_open: bool,
-    pub(crate) is_reopening: bool,
-    pub(crate) updated_at: DateTime<Utc>,
+    pub own_branch: Option<String>,
+    pub base_branch: String,
+    pub is_open: bool,
+    pub is_reopening: bool,
+    pub updated_at: DateTime<Utc>,
 }
 
 /// Verifies a request's raw body, and only then reads it.
-pub(super) fn read(
+pub fn read(
     kind: ForgeType,
     secret: &str,
     headers: &HeaderMap,
@@ -115,7 +112,7 @@ pub(super) fn read(
     Ok(Webhook { name, repository, event })
 }
 
-fn verify(
+pub fn verify(
     kind: ForgeType,
     secret: &str,
     headers: &HeaderMap,
@@ -151,7 +148,7 @@ fn verify(
     if matches && !secret.is_empty() { Ok(()) } else { Err(Rejection::Forged(name)) }
 }
 
-fn sign(key: &[u8], parts: &[&[u8]]) -> hmac::Tag {
+pub fn sign(key: &[u8], parts: &[&[u8]]) -> hmac::Tag {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
     for part in parts {
         context.update(part);
@@ -159,7 +156,7 @@ fn sign(key: &[u8], parts: &[&[u8]]) -> hmac::Tag {
     context.sign()
 }
 
-fn push(kind: ForgeType, body: &Value) -> Result<Event, Rejection> {
+pub fn push(kind: ForgeType, body: &Value) -> Result<Event, Rejection> {
     let after = Some(commit(body, "after")?).filter(|id| id.bytes().any(|digit| digit != b'0'));
     let (reference, before) = (text(body, "ref")?.to_owned(), commit(body, "before")?);
     // Gitea's test event is a push from no commit to no commit.

@@ -2,6 +2,6 @@
 
 pub(crate) mod exchange;
 pub(crate) mod login;
-mod profile;
+pub(crate) mod profile;
 mod provider;
-mod token;
+pub(crate) mod token;

@@ -12,7 +12,7 @@ use crate::store::sso::Person;
 
 /// The limit of OpenID Connect.
 const MAX_SUBJECT: usize = 255;
-const GOOGLE: &str = "https://accounts.google.com";
+pub const GOOGLE: &str = "https://accounts.google.com";
 
 fn groups_claim(settings: &SsoSettings) -> &str {
     settings.groups_claim.as_deref().unwrap_or("groups")
@@ -35,7 +35,7 @@ pub(super) fn is_incomplete(settings: &SsoSettings, claims: &Claims) -> bool {
 }
 
 /// Adds the claims that the ID token lacks.
-pub(super) fn merge(claims: &mut Claims, mut userinfo: Claims) -> Result<()> {
+pub fn merge(claims: &mut Claims, mut userinfo: Claims) -> Result<()> {
     if userinfo.get("sub") != claims.get("sub") {
         return Err(unusable("its userinfo endpoint describes another user"));
     }
@@ -50,7 +50,7 @@ pub(super) fn merge(claims: &mut Claims, mut userinfo: Claims) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn read(settings: &SsoSettings, claims: &Claims) -> Result<(Person, Email)> {
+pub fn read(settings: &SsoSettings, claims: &Claims) -> Result<(Person, Email)> {
     let is_storable = |text: &str| !text.is_empty() && !text.contains(char::is_control);
     let subject = text(claims, "sub").filter(|it| is_storable(it) && it.len() <= MAX_SUBJECT);
     let subject = subject.ok_or_else(|| invalid("its subject is invalid"))?.to_owned();
@@ -78,37 +78,4 @@ pub(super) fn read(settings: &SsoSettings, claims: &Claims) -> Result<(Person, E
         Person { issuer: settings.issuer.clone(), subject, profile },
         Email { address, is_verified },
     ))
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    fn claims(mut value: Value) -> Claims {
-        value["sub"] = json!("1");
-        serde_json::from_value(value).unwrap()
-    }
-
-    #[test]
-    fn the_forms_of_providers_are_read() {
-        let groups_claim = Some("realm_access.roles".to_owned());
-        let google = SsoSettings { issuer: GOOGLE.to_owned(), groups_claim, ..Default::default() };
-        let profile = |value: Value| read(&google, &claims(value)).unwrap().0.profile;
-        assert_eq!(profile(json!({"realm_access": {"roles": ["a", "b"]}})).groups, ["a", "b"]);
-        assert_eq!(profile(json!({"realm_access.roles": "a"})).groups, ["a"]);
-        let mut user = json!({"email": "A@Example.com", "email_verified": "true"});
-        assert_eq!(profile(user.clone()).domain, None);
-        user["hd"] = json!("example.com");
-        assert_eq!(profile(user).domain.as_deref(), Some("example.com"));
-    }
-
-    #[test]
-    fn userinfo_does_not_verify_another_address() {
-        let mut token = claims(json!({"email": "a@example.com"}));
-        merge(&mut token, claims(json!({"email": "a@b.test", "email_verified": true}))).unwrap();
-        assert_eq!(token, claims(json!({"email": "a@example.com"})));
-        assert!(merge(&mut token, Claims::new()).is_err());
-    }
 }

@@ -13,7 +13,7 @@ use crate::state::Controller;
 /// The tolerated difference between the issuer's clock and ours.
 const LEEWAY_SECONDS: u64 = 60;
 
-pub(super) type Claims = Map<String, Value>;
+pub type Claims = Map<String, Value>;
 
 /// A public signing key.
 #[derive(Debug)]

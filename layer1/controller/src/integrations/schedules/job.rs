@@ -53,7 +53,12 @@ pub(super) async fn spec(db: &impl GenericClient, claimed: &Claimed) -> Result<J
 
 /// A process type's name stands for its command, variables, limits, shared volumes and what it overrides of the image.
 /// Its other settings do not apply.
-fn set_command(request: &mut NewJob, command: &str, release: &Release, image: Option<&Artifact>) {
+pub fn set_command(
+    request: &mut NewJob,
+    command: &str,
+    release: &Release,
+    image: Option<&Artifact>,
+) {
     let process = release.processes.get(command);
     // In a slug's release, a type without a command only holds settings.
     if let Some(process) = process.filter(|process| !process.args.is_empty() || !is_slug(release)) {
@@ -97,27 +102,4 @@ pub(super) async fn on_host(hosts: &Hosts, id: &JobId) -> Option<(Host, Option<A
         }
     };
     tokio::time::timeout(STATUS_TIMEOUT, lookup).await.ok()?
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn commands_suit_slugs_images_and_process_types() {
-        let processes = r#"{"report": {"args": ["/report"]}, "worker": {}}"#;
-        let args = |meta: &str, command: &str| {
-            let release = format!(r#"{{"meta": {{"{meta}": "x"}}, "processes": {processes}}}"#);
-            let mut request = NewJob::default();
-            set_command(&mut request, command, &serde_json::from_str(&release).unwrap(), None);
-            request.args.join("|")
-        };
-        assert_eq!(args("slugrunner.stack", "rake a"), "/runner/init|bash|-c|rake a");
-        assert_eq!(args("slugrunner.stack", "report"), "/report");
-        assert_eq!(args("slugrunner.stack", "worker"), "/runner/init|bash|-c|worker");
-        assert_eq!(args("image", "worker"), "");
-        assert_eq!(args("image", "app  clean --days=3"), "app|clean|--days=3");
-        assert_eq!(args("image", "a && b"), "/bin/sh|-c|a && b");
-        assert_eq!(args("image", "A=1 b"), "/bin/sh|-c|A=1 b");
-    }
 }

@@ -1,7 +1,7 @@
 //! The endpoints of schedules. `runs` has those of runs, and `runner` is the worker's part. `apps::cron` validates
 //! settings and applies a release's schedules.
 
-mod job;
+pub(crate) mod job;
 pub(crate) mod output;
 pub(crate) mod runner;
 pub(crate) mod runs;

@@ -40,13 +40,13 @@ fn text(message: &AlertMessage) -> String {
 }
 
 /// Slack reads mentions and links between `<` and `>` even without `mrkdwn`.
-pub(super) fn slack(message: &AlertMessage) -> Value {
+pub fn slack(message: &AlertMessage) -> Value {
     let text = text(message).replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     json!({"text": text, "mrkdwn": false, "parse": "none", "unfurl_links": false, "unfurl_media": false})
 }
 
 /// Discord has no plain text, so the text is a code block that it cannot end.
-pub(super) fn discord(message: &AlertMessage) -> Value {
+pub fn discord(message: &AlertMessage) -> Value {
     let mut length = 0;
     let fits = |it: &char| {
         length += it.len_utf16();
@@ -57,7 +57,7 @@ pub(super) fn discord(message: &AlertMessage) -> Value {
 }
 
 /// Headers and body, ending with a line break. The body is in Base64, so no line is long or starts with a dot.
-pub(super) fn email(destination: &Destination, message: &AlertMessage) -> String {
+pub fn email(destination: &Destination, message: &AlertMessage) -> String {
     let printable = |it: char| if it.is_ascii_graphic() || it == ' ' { it } else { '?' };
     let subject: String = title(message).chars().take(MAX_SUBJECT).map(printable).collect();
     let body = format!("{}\n", text(message)).replace('\n', "\r\n");
@@ -76,44 +76,4 @@ pub(super) fn email(destination: &Destination, message: &AlertMessage) -> String
         data_encoding::BASE64_MIME.encode(body.as_bytes()),
     ];
     lines.join("\r\n")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn message(summary: &str) -> AlertMessage {
-        let mut message = super::super::test_message(None, "c.test".to_owned());
-        summary.clone_into(&mut message.alert.summary);
-        message
-    }
-
-    #[test]
-    fn user_text_stays_text() {
-        let hostile =
-            message("<!channel> & @everyone ``` =?utf-8?b?QQ==?= é\r\nBcc: x@y.test\r\n.\r\n");
-        let slack = slack(&hostile);
-        let text = slack["text"].as_str().unwrap();
-        assert!(
-            text.starts_with("[TEST] &lt;!channel&gt; &amp; ") && !text.contains('<'),
-            "{text}"
-        );
-        assert_eq!(slack["mrkdwn"], false);
-
-        let post = discord(&hostile);
-        assert_eq!(post["content"].as_str().unwrap().matches('`').count(), 6);
-        assert_eq!(post["allowed_mentions"], json!({"parse": []}));
-        let long = discord(&message(&"\u{1f4a5}".repeat(1500)));
-        let content = long["content"].as_str().unwrap();
-        assert!(content.encode_utf16().count() <= 2000 && content.ends_with("\n```"));
-
-        let body = json!({"url": "smtp://h.test", "from": "a@b.test", "to": ["o@b.test"]});
-        let mail = email(
-            &Destination::from_request(serde_json::from_value(body).unwrap()).unwrap(),
-            &hostile,
-        );
-        assert!(mail.is_ascii() && mail.ends_with("\r\n") && !mail.contains("=?"), "{mail}");
-        assert!(!mail.contains("\nBcc"), "{mail}");
-        assert!(!mail.contains("\n."), "{mail}");
-    }
 }

@@ -7,7 +7,7 @@ mod delivery;
 mod destination;
 mod evaluation;
 mod facts;
-mod format;
+pub(crate) mod format;
 mod smtp;
 
 use std::sync::Arc;
@@ -190,7 +190,7 @@ pub(crate) async fn test(controller: Controller, Path(target): Path<Target>) -> 
     error.map_or(Ok(()), |error| Err(failed(error).into()))
 }
 
-fn test_message(app: Option<String>, cluster: String) -> AlertMessage {
+pub fn test_message(app: Option<String>, cluster: String) -> AlertMessage {
     let now = Timestamp(Utc::now());
     let (owner, command) = match &app {
         Some(app) => (app.as_str(), format!("flynn -a {app} alert")),

@@ -22,7 +22,7 @@ const NAMED_BY_PATH: [&str; 2] = ["app", "release"];
 const RAW: [&str; 2] = ["manifest", "config"];
 
 /// The body as an object; anything else is a syntax error.
-pub(crate) fn object(body: Value) -> Result<Body> {
+pub fn object(body: Value) -> Result<Body> {
     let Value::Object(mut object) = body else {
         return Err(kit_http::ApiError::syntax().into());
     };
@@ -40,7 +40,7 @@ pub(crate) fn object(body: Value) -> Result<Body> {
 }
 
 /// Reads a checked body into its type.
-pub(crate) fn read<T: DeserializeOwned>(mut body: Body) -> Result<T> {
+pub fn read<T: DeserializeOwned>(mut body: Body) -> Result<T> {
     for field in NAMED_BY_PATH {
         let is_name = |text: &str| !kit_ids::is_uuid(text);
         if body.get(field).and_then(Value::as_str).is_some_and(is_name) {
@@ -117,54 +117,5 @@ pub(crate) fn whole_numbers(value: &mut Value) {
         Value::Array(values) => values.iter_mut().for_each(whole_numbers),
         Value::Object(fields) => fields.values_mut().for_each(whole_numbers),
         Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use controller_api::{App, ResourceReq, ScaleRequest};
-    use serde_json::json;
-
-    use super::*;
-
-    const ID: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
-
-    #[test]
-    fn what_old_clients_write_is_read() {
-        let request = json!({
-            "app": "demo", "release": "typed", "id": ID.to_uppercase().replace('-', ""),
-            "new_processes": {"web": 2.0}, "created_at": "0001-01-01T00:00:00Z", "updated_at": "",
-            "of_tomorrow": [1],
-        });
-        let read: ScaleRequest = read(object(request).unwrap()).unwrap();
-        assert_eq!(read.id.as_ref().map(|id| id.as_str()), Some(ID));
-        assert_eq!((&read.app, &read.release, read.created_at), (&None, &None, None));
-        assert_eq!(read.wanted_processes().unwrap()["web"], 2);
-    }
-
-    #[test]
-    fn raw_fields_are_unchanged() {
-        let config = json!({"size": 3.0, "made_at": ""});
-        let read: ResourceReq = read(object(json!({"config": config})).unwrap()).unwrap();
-        assert_eq!(read.config, Some(config));
-    }
-
-    #[test]
-    fn invalid_values_name_their_field() {
-        for (body, want) in [
-            (json!({"name": 1}), "syntax_error: The provided JSON input is invalid"),
-            (json!({"deploy_timeout": 1.5}), "syntax_error: The provided JSON input is invalid"),
-            (json!({"id": "x"}), "validation_error: id is not valid: \"x\" is not a valid id"),
-            (
-                json!({"deploy_timeout": 3_000_000_000_i64}),
-                "validation_error: deploy_timeout must be a whole number from -2147483648 to \
-                 2147483647. Got 3000000000",
-            ),
-        ] {
-            match read::<App>(object(body.clone()).unwrap()) {
-                Err(Error::Api(error)) => assert_eq!(error.to_string(), want, "{body}"),
-                other => panic!("{body}: {other:?}"),
-            }
-        }
     }
 }

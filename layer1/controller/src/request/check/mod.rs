@@ -1,7 +1,7 @@
 //! Checks of request bodies before they are read into types, with the messages that clients know. Values of
 //! the wrong JSON type are refused later, by `read`.
 
-mod body;
+pub(crate) mod body;
 pub(crate) mod names;
 
 use std::collections::BTreeMap;
@@ -66,7 +66,7 @@ pub(crate) fn uri(body: &Body, field: &str) -> Result<()> {
 }
 
 /// The app's name, if present, is valid.
-pub(crate) fn app_name(body: &Body) -> Result<()> {
+pub fn app_name(body: &Body) -> Result<()> {
     text(body, "name").filter(|name| !name.is_empty()).map_or(Ok(()), existing_app_name)
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn meta(
 }
 
 /// The counts, if present, are in range.
-pub(crate) fn counts(body: &Body, field: &str) -> Result<()> {
+pub fn counts(body: &Body, field: &str) -> Result<()> {
     let Some(Value::Object(counts)) = body.get(field) else { return Ok(()) };
     let limit = i64::from(controller_api::MAX_PROCESS_COUNT);
     let is_bad = |count: &Value| count.as_i64().is_some_and(|count| !(0..=limit).contains(&count));
@@ -208,14 +208,14 @@ fn text<'a>(body: &'a Body, field: &str) -> Option<&'a str> {
 }
 
 /// Letters and digits in words joined by single dashes.
-fn is_app_name(name: &str) -> bool {
+pub fn is_app_name(name: &str) -> bool {
     let word = |word: &str| {
         !word.is_empty() && word.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit())
     };
     name.split('-').all(word)
 }
 
-fn is_uri(text: &str) -> bool {
+pub fn is_uri(text: &str) -> bool {
     let no_space = !text.chars().any(|c| c.is_whitespace() || c.is_control());
     let scheme = text.split_once(':').is_some_and(|(scheme, rest)| {
         let mut chars = scheme.chars();
@@ -224,39 +224,4 @@ fn is_uri(text: &str) -> bool {
             && chars.all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
     });
     no_space && (scheme || text.starts_with('/'))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn names_and_uris_are_validated() {
-        for (name, good) in
-            [("demo", true), ("a-1-b", true), ("A", false), ("a--b", false), ("-a", false)]
-        {
-            assert_eq!(is_app_name(name), good, "{name}");
-        }
-        for (text, good) in [
-            ("http://h/x", true),
-            ("/absolute", true),
-            ("foo bar", false),
-            ("foo", false),
-            ("http://h/ x", false),
-            ("1http:x", false),
-            ("urn:x", true),
-        ] {
-            assert_eq!(is_uri(text), good, "{text}");
-        }
-    }
-
-    #[test]
-    fn counts_stay_in_their_range() {
-        let check =
-            |counts| super::counts(&object(json!({"processes": counts})).unwrap(), "processes");
-        assert!(check(json!({"web": 0, "worker": 10_000})).is_ok());
-        assert!(check(json!({"web": -1})).is_err());
-        assert!(check(json!({"web": 10_001})).is_err());
-    }
 }

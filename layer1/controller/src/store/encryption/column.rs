@@ -27,9 +27,9 @@ pub(super) enum Rows {
 
 /// A column with secrets. The functions that read a row expect it under its own name.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Column {
-    pub(super) table: &'static str,
-    pub(super) name: &'static str,
+pub struct Column {
+    pub table: &'static str,
+    pub name: &'static str,
     pub(super) form: Form,
     pub(super) rows: Rows,
 }
@@ -58,11 +58,7 @@ impl Column {
     }
 
     /// The stored form of a jsonb value.
-    pub(crate) fn encrypt(
-        &self,
-        key: &impl AsRef<ActiveKey>,
-        value: &impl Serialize,
-    ) -> Result<Value> {
+    pub fn encrypt(&self, key: &impl AsRef<ActiveKey>, value: &impl Serialize) -> Result<Value> {
         let value = serde_json::to_value(value).map_err(|_| self.damaged())?;
         if value.get(MEMBER).is_some_and(Value::is_array) {
             return Err(Error::invalid(format!(
@@ -84,7 +80,7 @@ impl Column {
         json::encrypt(&data_key(id)?, &self.context(), value, secret).map_err(|_| self.damaged())
     }
 
-    pub(crate) fn encrypt_text(&self, key: &impl AsRef<ActiveKey>, plain: &str) -> Result<String> {
+    pub fn encrypt_text(&self, key: &impl AsRef<ActiveKey>, plain: &str) -> Result<String> {
         if plain.contains('\0') {
             return Err(Error::invalid("cannot store a value: it contains a NUL character"));
         }
@@ -127,7 +123,7 @@ impl Column {
         Ok(Some(plain))
     }
 
-    pub(crate) fn text(&self, row: &Row) -> Result<String> {
+    pub fn text(&self, row: &Row) -> Result<String> {
         self.maybe_text(row)?.ok_or_else(|| self.damaged())
     }
 

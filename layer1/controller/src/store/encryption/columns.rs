@@ -50,17 +50,17 @@ pub(crate) const OLD_DOMAIN_CERTIFICATE: Column =
 pub(crate) const TOTP_SECRET: Column = Column::new("users", "totp_secret", Bytes);
 pub(crate) const TOTP_PENDING: Column = Column::new("users", "totp_pending", Bytes);
 pub(crate) const SSO_CLIENT_SECRET: Column = Column::new("sso_settings", "client_secret", Text);
-pub(crate) const SSH_HOST_KEY: Column = Column::new("ssh_host_key", "private_key", Text);
+pub const SSH_HOST_KEY: Column = Column::new("ssh_host_key", "private_key", Text);
 pub(crate) const DEPLOY_KEY: Column = Column::new("deploy_keys", "private_key", Text);
-pub(crate) const DRAIN_URL: Column = Column::new("drains", "url", Text);
+pub const DRAIN_URL: Column = Column::new("drains", "url", Text);
 pub(crate) const DRAIN_HEADERS: Column = Column::new("drains", "headers", WHOLE);
-pub(crate) const DRAIN_SINK: Column = Column::new("drains", "sink", WHOLE);
+pub const DRAIN_SINK: Column = Column::new("drains", "sink", WHOLE);
 pub(crate) const METRICS_PUSH: Column =
     Column::new("metrics_push", "settings", Json(AllBut(&["interval_seconds"])));
 pub(crate) const CHANNEL_DESTINATION: Column = Column::new("alert_channels", "destination", WHOLE);
 pub(crate) const BUILD_INPUT: Column =
     Column::new("builds", "input", Json(AllBut(&["kind", "blob"])));
-pub(crate) const BUILD_OUTPUT: Column = Column::new("build_output", "text", Text);
+pub const BUILD_OUTPUT: Column = Column::new("build_output", "text", Text);
 pub(crate) const GITHUB_REGISTRATION: Column = Column::new("github_apps", "registration", WHOLE);
 pub(crate) const FORGE_SETTINGS: Column =
     Column::new("forge_links", "settings", Json(Only(&["token", "secret"])));
@@ -81,7 +81,7 @@ pub(crate) const COMPOSE_STATE: Column =
 pub(crate) const COMPOSE_TARGET: Column = Column::new("compose_revisions", "target", WHOLE);
 pub(crate) const COMPOSE_REQUEST: Column = Column::new("compose_operations", "request", WHOLE);
 
-pub(super) const ALL: &[Column] = &[
+pub const ALL: &[Column] = &[
     RELEASE_ENV,
     RELEASE_META,
     RELEASE_PROCESSES,

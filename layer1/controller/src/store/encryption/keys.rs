@@ -17,13 +17,13 @@ static DATA_KEYS: Mutex<BTreeMap<String, DataKey>> = Mutex::new(BTreeMap::new())
 /// The data key that encrypts new values. It is valid until the end of the transaction that has read it. A statement
 /// outside a transaction passes its ID to the SQL function `encrypted_with`.
 #[derive(Debug)]
-pub(crate) struct ActiveKey {
+pub struct ActiveKey {
     /// `None` while new values are not encrypted.
-    pub(crate) id: Option<String>,
+    pub id: Option<String>,
 }
 
 impl ActiveKey {
-    pub(crate) async fn read(db: &impl Db) -> Result<Self, PgError> {
+    pub async fn read(db: &impl Db) -> Result<Self, PgError> {
         let row = single_row(db, "SELECT data_key_id FROM encryption", &[]).await?;
         Ok(Self { id: row.try_get(0)? })
     }

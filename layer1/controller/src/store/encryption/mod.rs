@@ -8,8 +8,6 @@ mod column;
 pub(crate) mod columns;
 pub(crate) mod keys;
 pub(crate) mod sweep;
-#[cfg(test)]
-mod tests;
 
 use kit_envelope::{DataKey, MasterKey};
 
@@ -92,7 +90,7 @@ pub(crate) async fn enable(change: &Change<'_>, master: &MasterKey) -> Result<()
 }
 
 /// Makes `master` the only master key that is needed, and starts to encrypt all rows with a new data key.
-pub(crate) async fn rotate(change: &Change<'_>, master: &MasterKey) -> Result<()> {
+pub async fn rotate(change: &Change<'_>, master: &MasterKey) -> Result<()> {
     let (db, failed) = (change.tx(), |error: kit_envelope::Error| Error::internal(&error));
     execute(db, "SELECT 1 FROM encryption FOR UPDATE", &[]).await?;
     let new = DataKey::generate().map_err(failed)?;
@@ -113,7 +111,7 @@ pub(crate) async fn rotate(change: &Change<'_>, master: &MasterKey) -> Result<()
 }
 
 /// Starts to decrypt all rows.
-pub(crate) async fn disable(change: &Change<'_>) -> Result<()> {
+pub async fn disable(change: &Change<'_>) -> Result<()> {
     let query = "UPDATE encryption SET state = CASE WHEN state = 'off' THEN 'off' ELSE 'decrypting' END, \
          data_key_id = NULL, next_data_key_id = NULL, generation = generation + 1, disabled_by_admin = true";
     execute(change.tx(), query, &[]).await

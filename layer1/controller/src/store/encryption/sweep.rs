@@ -26,7 +26,7 @@ const BATCH: usize = 50;
 const START: &str = "(0,0)";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     Done,
     Committed,
     /// For a key to come into use, or for other transactions.
@@ -39,7 +39,7 @@ pub(crate) enum Step {
 /// deadlock. A transaction that began before the active key changed can still write with the former one. The sweep is
 /// therefore complete only when all of those have ended, and a later snapshot shows no row to convert.
 #[derive(Debug, Default)]
-pub(crate) struct Sweep {
+pub struct Sweep {
     /// The generation, and a time at which its key was already the active one.
     seen: Option<(i64, DateTime<Utc>)>,
     /// The index in [`ALL`].
@@ -50,7 +50,7 @@ pub(crate) struct Sweep {
 
 impl Sweep {
     /// Commits at most one transaction.
-    pub(crate) async fn step(&mut self, client: &mut Client) -> Result<Step> {
+    pub async fn step(&mut self, client: &mut Client) -> Result<Step> {
         let status = status(&*client).await?;
         if matches!(status.state, State::Off | State::On) {
             return Ok(Step::Done);
@@ -81,7 +81,7 @@ impl Sweep {
 }
 
 /// For tests, whose processes share their keys: encrypts under `master`, or decrypts, and returns when that is complete.
-pub(crate) async fn switch_now(client: &mut Client, master: Option<&MasterKey>) -> Result<()> {
+pub async fn switch_now(client: &mut Client, master: Option<&MasterKey>) -> Result<()> {
     let change = Change::begin(client).await?;
     match master {
         Some(master) => super::rotate(&change, master).await?,

@@ -12,7 +12,7 @@ const RELEASE_TYPE: &str = "release";
 const SIGTERM: u32 = 15;
 
 /// The job of the process type `release`, else that of the command in `app.json`.
-pub(crate) fn job(release: &Release) -> Option<NewJob> {
+pub fn job(release: &Release) -> Option<NewJob> {
     let process = release.processes.get(RELEASE_TYPE).cloned();
     let args = match &process {
         Some(process) => process.args.clone(),
@@ -79,31 +79,8 @@ pub(super) async fn run(
 }
 
 /// Takes the bytes as text, except for an incomplete character at their end.
-fn take_text(bytes: &mut Vec<u8>) -> String {
+pub fn take_text(bytes: &mut Vec<u8>) -> String {
     let incomplete = std::str::from_utf8(bytes).err().filter(|error| error.error_len().is_none());
     let rest = bytes.split_off(incomplete.map_or(bytes.len(), |error| error.valid_up_to()));
     String::from_utf8_lossy(&std::mem::replace(bytes, rest)).into_owned()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_character_may_span_two_frames() {
-        let mut bytes = b"a\xc3".to_vec();
-        assert_eq!(take_text(&mut bytes), "a");
-        bytes.extend(b"\xa9\xff");
-        assert_eq!(take_text(&mut bytes), "\u{e9}\u{fffd}");
-        assert!(bytes.is_empty());
-    }
-
-    #[test]
-    fn the_command_of_app_json_runs_in_a_shell() {
-        let meta = [(META_RELEASE_COMMAND, "a && b"), ("slugrunner.stack", "heroku-18")];
-        let meta = meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-        let release = Release { meta, ..Release::default() };
-        assert_eq!(job(&release).unwrap().args, ["/runner/init", "bash", "-c", "a && b"]);
-        assert!(job(&Release::default()).is_none());
-    }
 }

@@ -2,7 +2,7 @@
 //! that it finds.
 
 mod resolver;
-mod verdict;
+pub(crate) mod verdict;
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -20,17 +20,17 @@ use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store;
 
-const CHECKS_PER_MINUTE: u32 = 300;
+pub const CHECKS_PER_MINUTE: u32 = 300;
 const HOSTS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The label that stands for the `*` of a wildcard.
 const WILDCARD_LABEL: &str = "flynn-check";
 
 /// The start of the current minute, and each team's checks in it.
-#[derive(Default)]
-struct Counts(Mutex<Option<(Instant, HashMap<String, u32>)>>);
+#[derive(Debug, Default)]
+pub struct Counts(Mutex<Option<(Instant, HashMap<String, u32>)>>);
 
 impl Counts {
-    fn admit(&self, team: &str, now: Instant) -> Result<()> {
+    pub fn admit(&self, team: &str, now: Instant) -> Result<()> {
         let mut minute = self.0.lock();
         minute.take_if(|(start, _)| now.duration_since(*start) >= Duration::from_secs(60));
         let (_, counts) = minute.get_or_insert_with(|| (now, HashMap::new()));
@@ -103,18 +103,5 @@ async fn gather<'a>(
         // The cluster's wildcard record covers this name, whereas its domain itself may have no record.
         alias: cluster.of_app(app).filter(|_| allows_cname),
         is_cluster_name: cluster.contains(domain),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_team_has_its_own_checks_per_minute() {
-        let (counts, now) = (Counts::default(), Instant::now());
-        assert!((0..CHECKS_PER_MINUTE).all(|_| counts.admit("a", now).is_ok()));
-        assert!(counts.admit("a", now).is_err() && counts.admit("b", now).is_ok());
-        assert!(counts.admit("a", now + Duration::from_secs(60)).is_ok());
     }
 }

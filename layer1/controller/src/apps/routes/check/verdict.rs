@@ -13,21 +13,22 @@ const CLOUDFLARE: &str = "103.21.244.0/22 103.22.200.0/22 103.31.4.0/22 104.16.0
     197.234.240.0/22 198.41.128.0/17 2400:cb00::/32 2405:8100::/32 2405:b500::/32 2606:4700::/32 2803:f800::/32 \
     2a06:98c0::/29 2c0f:f248::/32";
 
-pub(super) struct Facts<'a> {
+#[derive(Debug)]
+pub struct Facts<'a> {
     /// The route's domain, which may be a wildcard.
-    pub(super) domain: &'a str,
+    pub domain: &'a str,
     /// `None` if the lookup failed.
-    pub(super) found: Option<Vec<IpAddr>>,
+    pub found: Option<Vec<IpAddr>>,
     /// The addresses of the controller's name, which are those of a load balancer or NAT if there is one.
-    pub(super) published: Vec<IpAddr>,
-    pub(super) hosts: Vec<IpAddr>,
+    pub published: Vec<IpAddr>,
+    pub hosts: Vec<IpAddr>,
     /// The name for a CNAME record to point to, if the domain can have one.
-    pub(super) alias: Option<String>,
+    pub alias: Option<String>,
     /// Whether the domain is below the cluster's, whose records are not the app's.
-    pub(super) is_cluster_name: bool,
+    pub is_cluster_name: bool,
 }
 
-pub(super) fn judge(facts: Facts<'_>) -> RouteCheck {
+pub fn judge(facts: Facts<'_>) -> RouteCheck {
     let Facts { domain, found, mut published, mut hosts, alias, is_cluster_name } = facts;
     let is_published = found.as_ref().is_some_and(|found| !found.is_empty() && *found == published);
     published.retain(|ip| !is_cloudflare(*ip));
@@ -122,10 +123,7 @@ pub(super) fn is_address(domain: &str) -> bool {
 }
 
 /// Why no certificate can be requested for a domain, or nothing if one can.
-pub(super) fn certificate_refusal(
-    settings: Option<&CertificateSettings>,
-    domain: &str,
-) -> &'static str {
+pub fn certificate_refusal(settings: Option<&CertificateSettings>, domain: &str) -> &'static str {
     let name = domain.strip_prefix("*.").unwrap_or(domain);
     if settings.is_some_and(|settings| settings.covers(domain)) {
         ""
@@ -139,63 +137,5 @@ pub(super) fn certificate_refusal(
         "Automatic certificates are off in this cluster."
     } else {
         "A wildcard certificate needs a DNS challenge, which a cluster admin enables with ACME_DNS_HOOK."
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn ips(text: &str) -> Vec<IpAddr> {
-        text.split_whitespace().map(|ip| ip.parse().unwrap()).collect()
-    }
-
-    fn check(found: &str, published: &str, hosts: &str) -> RouteCheck {
-        let (found, published, hosts) = (Some(ips(found)), ips(published), ips(hosts));
-        let domain = "shop.co.uk";
-        judge(Facts { domain, found, published, hosts, alias: None, is_cluster_name: false })
-    }
-
-    #[test]
-    fn addresses_are_compared_with_the_published_ones_and_the_hosts() {
-        use DnsState::{Correct, Elsewhere, Missing, Mixed, Proxied, Unknown};
-        for (found, published, hosts, state, text) in [
-            ("203.0.113.1", "203.0.113.1", "10.0.0.1", Correct, "resolves to 203.0.113.1."),
-            ("203.0.113.2", "203.0.113.1", "203.0.113.2", Correct, "resolves to 203.0.113.2."),
-            ("10.0.0.2", "10.0.0.1", "10.0.0.1 10.0.0.2", Correct, "resolves to 10.0.0.2."),
-            ("203.0.113.1 2001:db8::1", "203.0.113.1", "", Mixed, "2001:db8::1. Delete its AAAA"),
-            ("203.0.113.1 192.0.2.1", "203.0.113.1", "", Mixed, "192.0.2.1. Delete its records"),
-            ("104.21.0.1 2606:4700::1", "203.0.113.1", "", Proxied, "Cloudflare's proxy"),
-            ("192.0.2.1", "203.0.113.1", "", Elsewhere, "should resolve to 203.0.113.1."),
-            ("", "104.21.0.1", "203.0.113.2", Missing, "should resolve to 203.0.113.2."),
-            ("192.0.2.1", "", "10.0.0.1", Unknown, "public address is unknown"),
-        ] {
-            let check = check(found, published, hosts);
-            assert!(check.dns == state && check.message.contains(text), "{found}: {check:?}");
-        }
-    }
-
-    #[test]
-    fn internal_addresses_look_like_missing_ones() {
-        let missing = check("", "203.0.113.1", "10.0.0.1");
-        for found in ["10.0.0.1", "100.100.3.2", "127.0.0.1", "fd00::1", "::ffff:10.0.0.1"] {
-            assert_eq!(check(found, "203.0.113.1", "10.0.0.1"), missing, "{found}");
-        }
-    }
-
-    #[test]
-    fn names_that_authorities_refuse_have_a_reason() {
-        let settings = CertificateSettings::from_env(|_| None, Some("flynn.io")).unwrap();
-        for (domain, reason) in [
-            ("my_app.flynn.io", "underscore"),
-            ("printer.local", "public DNS"),
-            ("shop.localhost", "public DNS"),
-            ("192.0.2.1", "only for domain names"),
-            ("*.flynn.io", "ACME_DNS_HOOK"),
-        ] {
-            assert!(certificate_refusal(settings.as_ref(), domain).contains(reason), "{domain}");
-        }
-        assert_eq!(certificate_refusal(settings.as_ref(), "shop.co.uk"), "");
-        assert!(certificate_refusal(None, "shop.co.uk").contains("are off"));
     }
 }

@@ -190,7 +190,7 @@ async fn read_result(output: &mut FrameReader) -> Result<Result<Vec<String>>> {
 }
 
 /// `None` until the output ends with its status.
-fn parse_result(output: &str) -> Option<Result<Vec<String>>> {
+pub fn parse_result(output: &str) -> Option<Result<Vec<String>>> {
     let output = output.strip_suffix('\n')?;
     let (output, last) = output.rsplit_once('\n').unwrap_or(("", output));
     let status = last.strip_prefix("status ")?;
@@ -207,22 +207,4 @@ fn parse_result(output: &str) -> Option<Result<Vec<String>>> {
     }
     errors.extend((status != "0").then(|| format!("the loader exited with status {status}")));
     Some(if errors.is_empty() { Ok(warnings) } else { Err(DrillError(errors.join("; "))) })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lost_rows_and_a_failed_loader_are_errors() {
-        let parse = |output| parse_result(output).map(|it| it.map_err(|error| error.0));
-        assert_eq!(parse("status 0"), None);
-        assert_eq!(parse("status 0\n"), Some(Ok(Vec::new())));
-        let index = "{\"warnings\":[\"no index\"],\"errors\":[]}\nstatus 0\n";
-        assert_eq!(parse(index), Some(Ok(vec!["no index".to_owned()])));
-        let rows = "{\"warnings\":[],\"errors\":[\"no rows\"]}\nstatus 0\n";
-        assert_eq!(parse(rows), Some(Err("no rows".to_owned())));
-        let failed = "disk full; the loader exited with status 1".to_owned();
-        assert_eq!(parse("disk full\n\nstatus 1\n"), Some(Err(failed)));
-    }
 }

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use controller::internals::fields::{
+    check_port, restricted_in_job, restricted_in_process, restricted_in_release,
+};
+use controller_api::{Port, ProcessType, Release, Service};
 use serde::de::value::Error as DeError;
 use serde::de::{DeserializeOwned, Error as _, Visitor};
 use serde_json::{Value, json};
-
-use super::*;
 
 const ID: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 const TIME: &str = "2024-01-01T00:00:00Z";

@@ -1,14 +1,15 @@
 //! The conversion of existing rows, and the completeness of the list of columns.
 
+use controller::MIGRATIONS;
+use controller::internals::change::Change;
+use controller::internals::columns::{ALL, BUILD_OUTPUT, DRAIN_SINK, DRAIN_URL, SSH_HOST_KEY};
+use controller::internals::encryption::{disable, rotate};
+use controller::internals::encryption_keys::ActiveKey;
+use controller::internals::releases;
+use controller::internals::sweep::{Step, Sweep, switch_now};
 use kit_envelope::MasterKey;
 use kit_pg::Client;
 use kit_pg::test_server::TestDatabase;
-
-use super::columns::{ALL, BUILD_OUTPUT, DRAIN_URL, SSH_HOST_KEY};
-use super::keys::ActiveKey;
-use super::sweep::{Step, Sweep, switch_now};
-use super::*;
-use crate::store::{MIGRATIONS, releases};
 
 /// The JSON and binary columns, and the texts with a suspicious name, that are not encrypted. Each line is a table.
 const NOT_SECRET: &str = "
@@ -183,6 +184,6 @@ async fn a_pasted_ciphertext_is_never_decrypted() {
         let row = client.query_one("SELECT $1::text AS url", &[&stored]).await.unwrap();
         assert_eq!(DRAIN_URL.text(&row).unwrap(), ciphertext);
         let forged = serde_json::json!({"$encrypted": [key.id, "AAAA"]});
-        assert!(columns::DRAIN_SINK.encrypt(&key, &forged).is_err());
+        assert!(DRAIN_SINK.encrypt(&key, &forged).is_err());
     }
 }

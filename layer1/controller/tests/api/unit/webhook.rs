@@ -1,10 +1,13 @@
 //! Tables of signatures and payloads. The payloads have the fields of each forge's documented examples that are read.
 
+use controller::internals::webhook::Rejection::{Field, Forged, NotJson, Unsigned};
+use controller::internals::webhook::{
+    Event, MAX_COMMITS, PullRequest, Push, Rejection, push, read, sign, verify,
+};
+use controller_api::ForgeType;
 use controller_api::ForgeType::{GitHub, GitLab, Gitea};
-use serde_json::json;
-
-use super::Rejection::{Field, Forged, NotJson, Unsigned};
-use super::*;
+use http::HeaderMap;
+use serde_json::{Value, json};
 
 const A: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
 const B: &str = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
