@@ -38,9 +38,13 @@ jobs:
           # Otherwise, Windows needs NASM.
           AWS_LC_SYS_PREBUILT_NASM: 1
 
+  tests:
+    if: github.ref_type == 'tag'
+    uses: ./.github/workflows/full-tests.yml
+
   release:
     if: github.ref_type == 'tag'
-    needs: client
+    needs: [client, tests]
     runs-on: ubuntu-24.04
     environment: release
     timeout-minutes: 360

@@ -17,6 +17,9 @@ use tokio::runtime::Builder;
 /// How long components may take to shut down.
 const GRACE: Duration = Duration::from_secs(20);
 
+/// Unoptimized, the worker's futures need more than the default of 2 MiB. Only the pages in use occupy memory.
+const STACK_SIZE: usize = 8 << 20;
+
 fn main() -> anyhow::Result<()> {
     kit_nss::disable_modules();
     kit_allocator::limit_arenas();
@@ -25,7 +28,7 @@ fn main() -> anyhow::Result<()> {
         Some(command) if command == "dashboard" => Builder::new_current_thread(),
         Some(_) | None => Builder::new_multi_thread(),
     };
-    runtime.enable_all().build()?.block_on(dispatch())
+    runtime.thread_stack_size(STACK_SIZE).enable_all().build()?.block_on(dispatch())
 }
 
 async fn dispatch() -> anyhow::Result<()> {

@@ -65,7 +65,8 @@ mod tests {
             assert_eq!(after.sched_runtime, SLICE);
             assert_ne!(before.sched_runtime, SLICE);
         } else {
-            let line = b"skipped: threads_inherit_the_time_slice: time slices need Linux 6.12\n";
+            let line =
+                b"unsupported: threads_inherit_the_time_slice: time slices need Linux 6.12\n";
             io::Write::write_all(&mut io::stdout(), line).unwrap();
         }
     }

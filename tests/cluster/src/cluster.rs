@@ -8,7 +8,6 @@ use harness::hosts::{Host, Hosts};
 
 use crate::node::{DISK, Node, binaries, in_network, propagate_failure};
 use crate::platform::Platform;
-use crate::slots::{Demand, Slot};
 
 /// A multi-host platform. All clients run in the first host's network namespace.
 #[derive(Debug)]
@@ -96,7 +95,6 @@ where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    let _slot = Slot::acquire(Demand::Cluster);
     let network = configure(Hosts::in_sandbox().expect("a sandbox"));
     let hosts: Vec<_> = (1..=count)
         .map(|number| Arc::new(new_host(&network, &format!("{prefix}{number}")).expect("a host")))

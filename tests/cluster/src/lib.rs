@@ -10,8 +10,6 @@ mod node;
 mod platform;
 mod released;
 pub mod several;
-mod shared;
-mod slots;
 
 pub use cluster::{
     Cluster, on_cluster, on_peered_hosts, on_prepared_cluster, on_restored_cluster,
@@ -29,4 +27,3 @@ pub use platform::{
     on_platform_with_disk,
 };
 pub use released::on_released_platform;
-pub use shared::{alone_on_shared_platform, on_locked_platform, on_shared_platform};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -13,7 +13,6 @@ use host_api::{HostClient, NetworkConfig};
 use serde::de::DeserializeOwned;
 
 use crate::cluster::printed;
-use crate::slots::{Demand, Slot, print_now};
 
 /// How long anything may take on a busy machine before a test gives up.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
@@ -115,7 +114,6 @@ fn on_prepared_host<F, T>(
 
 /// Runs `test` on a new host without a daemon.
 pub(crate) fn on_empty_host(id: &str, test: impl AsyncFnOnce(Node) -> anyhow::Result<()> + Send) {
-    let _slot = Slot::acquire(Demand::Host);
     let host = Hosts::in_sandbox().and_then(|hosts| hosts.add(id)).expect("a host");
     let run = || in_network(id, async { test(Node::on(Arc::new(host))?).await });
     propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
@@ -134,11 +132,7 @@ pub(crate) fn in_network<T>(
 pub(crate) fn propagate_failure(outcome: std::thread::Result<anyhow::Result<()>>) {
     match outcome {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => {
-            // A run that is ended early prints no report of its failures.
-            print_now(&format!("\nfailed: {error:#}\n"));
-            panic!("{error:?}")
-        }
+        Ok(Err(error)) => panic!("{error:?}"),
         Err(panic) => std::panic::resume_unwind(panic),
     }
 }
@@ -244,16 +238,18 @@ impl Node {
         self.import_into(&self.data_dir(), name, more)
     }
 
-    /// Gives a new host all system images. They are imported once and then linked, because they have 1.5 GB.
+    /// Gives a new host all system images. They are imported once per run and then linked, because they have 1.5 GB.
     pub fn import_platform(&self) -> anyhow::Result<()> {
-        static IS_IMPORTED: Mutex<bool> = Mutex::new(false);
-        let shared = self.host.dir.with_file_name("system-images");
-        let mut is_imported = IS_IMPORTED.lock().unwrap_or_else(PoisonError::into_inner);
-        if !*is_imported {
+        let run = std::env::var_os(harness::suite::SHARED_ENV);
+        let run = run.or(std::env::var_os(harness::sandbox::STATE_ENV));
+        let shared = PathBuf::from(run.context("not in a sandbox")?).join("system-images");
+        let lock = File::create(shared.with_extension("lock"))?;
+        lock.lock()?;
+        if !shared.join("complete").exists() {
             IMAGES.iter().try_for_each(|name| self.import_into(&shared, name, &[]))?;
-            *is_imported = true;
+            File::create(shared.join("complete"))?;
         }
-        drop(is_imported);
+        drop(lock);
         let mut mkdir = self.host.command("mkdir");
         self.success(mkdir.arg("-p").arg(self.data_dir().join("layers")))?;
         let copy = |options: &str, path: &str| {

@@ -1,7 +1,7 @@
 //! The platform of a data directory that an earlier release left, started with the present programs.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Context as _;
 use harness::hosts::Hosts;
@@ -9,7 +9,6 @@ use host_image::{Form, Image, Images, LayerStore};
 
 use crate::node::{Node, in_network, propagate_failure};
 use crate::platform::Platform;
-use crate::slots::{Demand, Slot};
 
 /// The id of the host in the archives.
 const HOST: &str = "released";
@@ -20,13 +19,8 @@ where
     F: FnOnce(Platform) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    // All archives have the same host ID and address.
-    static HOST_IN_USE: Mutex<()> = Mutex::new(());
-    let _guard = HOST_IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
-    let _slot = Slot::acquire(Demand::Host);
     let host =
         Hosts::in_sandbox().and_then(|hosts| hosts.add_at_fixed_address(HOST)).expect("a host");
-    let directory = host.dir.clone();
     let run = || {
         in_network(HOST, async {
             let mut node = Node::on(Arc::new(host))?;
@@ -41,10 +35,7 @@ where
             test(Platform { node, bootstrap_output, home }).await
         })
     };
-    let outcome = std::thread::scope(|scope| scope.spawn(run).join());
-    let removed = std::fs::remove_dir_all(directory);
-    propagate_failure(outcome);
-    removed.expect("the host's directory is removed");
+    propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 
 /// The archive has no system images: each of their layers gets the file of the present image.

@@ -15,7 +15,6 @@ use host_api::{DiscoverdConfig, Job, Port, VolumeBinding, VolumeInfo};
 use kit_ids::{HostId, JobId};
 
 use crate::node::{DISK, Node, in_network, propagate_failure, until};
-use crate::slots::{Demand, Slot};
 
 /// Hosts that know each other, each with a subnet.
 #[derive(Debug)]
@@ -39,7 +38,6 @@ fn on_prepared_hosts(
     prepare: fn(&Node) -> anyhow::Result<()>,
     test: impl FnOnce(Several) -> anyhow::Result<()> + Send,
 ) {
-    let _slot = Slot::acquire(Demand::Host);
     let run = || {
         let hosts = Hosts::in_sandbox()?;
         let nodes: anyhow::Result<_> =
@@ -55,7 +53,6 @@ fn on_prepared_hosts(
 
 /// Runs `test` on hosts without a daemon, on which it may install a platform.
 pub fn on_empty_hosts(ids: &[&str], test: impl FnOnce(&[Node]) -> anyhow::Result<()>) {
-    let _slot = Slot::acquire(Demand::Cluster);
     let nodes: anyhow::Result<Vec<_>> = Hosts::in_sandbox()
         .and_then(|hosts| ids.iter().map(|id| Node::on(Arc::new(hosts.add(id)?))).collect());
     propagate_failure(Ok(nodes.and_then(|nodes| test(&nodes))));
@@ -63,7 +60,6 @@ pub fn on_empty_hosts(ids: &[&str], test: impl FnOnce(&[Node]) -> anyhow::Result
 
 /// Runs `test` on hosts with these ids that are members of one cluster and run only their daemons.
 pub fn on_daemons(ids: &[&str], test: impl AsyncFnOnce(&mut [Node]) -> anyhow::Result<()> + Send) {
-    let _slot = Slot::acquire(Demand::Host);
     let run = || {
         let hosts = Hosts::in_sandbox()?;
         let nodes = ids.iter().map(|id| Node::on(Arc::new(hosts.add(id)?)));

@@ -1,10 +1,12 @@
 //! Checks the repository's own rules (ARCHITECTURE.md, "Invariants"): what crates and the controller's layers may
-//! depend on, that files and crates are described, and that what documents and comments refer to exists.
+//! depend on, that files and crates are described, that what documents and comments refer to exists, and that the
+//! tests keep their budget.
 
 mod comments;
 mod layers;
 mod migrations;
 mod references;
+mod tiers;
 mod tokens;
 mod tree;
 
@@ -76,7 +78,24 @@ struct Package {
     name: String,
     manifest_path: PathBuf,
     dependencies: Vec<Dependency>,
-    source: Option<String>,
+    targets: Vec<Target>,
+}
+
+/// A library, program or test of a package, as Cargo describes it.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Target {
+    name: String,
+    kind: Vec<String>,
+    src_path: PathBuf,
+    /// Whether Cargo builds a test program of it.
+    test: bool,
+}
+
+impl Target {
+    /// The name of its test program: `PACKAGE/TARGET`, or `PACKAGE/lib`.
+    pub(crate) fn program_name(&self, package: &str) -> String {
+        format!("{package}/{}", if self.kind == ["lib"] { "lib" } else { &self.name })
+    }
 }
 
 #[derive(Debug, Deserialize)]
@@ -87,29 +106,36 @@ struct Dependency {
     optional: bool,
 }
 
+fn workspace_packages(root: &Path) -> anyhow::Result<Vec<Package>> {
+    let manifest = root.join("Cargo.toml");
+    let manifest = format!("--manifest-path={}", manifest.display());
+    let command = ["cargo", "metadata", "--format-version=1", "--offline", "--no-deps", &manifest];
+    let metadata = serde_json::from_str::<Metadata>(&crate::command::output(&command)?);
+    Ok(metadata.context("cargo metadata")?.packages)
+}
+
+/// The names of all test programs in the workspace.
+pub(crate) fn test_programs(root: &Path) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for package in workspace_packages(root)? {
+        let tested = package.targets.iter().filter(|target| target.test);
+        names.extend(tested.map(|target| target.program_name(&package.name)));
+    }
+    Ok(names)
+}
+
 /// Prints every violation; the exit status says whether there was one.
 pub fn run(root: &Path) -> anyhow::Result<ExitCode> {
-    let metadata = crate::command::output(&[
-        "cargo",
-        "metadata",
-        "--format-version=1",
-        "--offline",
-        // What other platforms would need was never downloaded.
-        "--filter-platform",
-        &format!("{}-unknown-linux-gnu", kit_artifact::Architecture::NATIVE.machine()),
-        "--manifest-path",
-        &root.join("Cargo.toml").to_string_lossy(),
-    ])?;
-    let metadata: Metadata = serde_json::from_str(&metadata).context("cargo metadata")?;
-    let mut violations = Vec::new();
-    let ours: Vec<_> =
-        metadata.packages.iter().filter(|package| package.source.is_none()).collect();
+    let packages = workspace_packages(root)?;
+    let ours: Vec<_> = packages.iter().collect();
+    let (tree, mut violations) = (Tree::read(root)?, Vec::new());
     for package in &ours {
         violations.extend(impure_dependencies(package));
         violations.extend(forbidden_dependencies(package, &ours));
         violations.extend(missing_documents(package));
+        violations.extend(tests_without_program(package, &tree));
     }
-    let tree = Tree::read(root)?;
+    violations.extend(tiers::violations(&tree, &test_programs(root)?)?);
     violations.extend(files_without_header(&tree));
     violations.extend(layers::violations(&tree));
     violations.extend(references::broken(&tree));
@@ -209,6 +235,15 @@ fn forbidden(from: &str, to: &str, name: &str) -> Option<&'static str> {
 fn missing_documents(package: &Package) -> Vec<String> {
     let readme = directory(package).join("README.md");
     if readme.exists() { Vec::new() } else { vec![format!("{} has no README.md", package.name)] }
+}
+
+fn tests_without_program(package: &Package, tree: &Tree) -> Vec<String> {
+    let sources = directory(package).join("src");
+    let mut targets = package.targets.iter().filter(|target| target.src_path.starts_with(&sources));
+    if targets.any(|target| target.test) {
+        return Vec::new();
+    }
+    tiers::never_compiled(tree, &format!("{}/src/", folder(package)))
 }
 
 fn files_without_header(tree: &Tree) -> impl Iterator<Item = String> {

@@ -15,4 +15,5 @@ pub mod images;
 mod mirrors;
 mod power;
 pub mod sandbox;
+pub mod suite;
 pub mod sweep;

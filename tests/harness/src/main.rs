@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Parser, Subcommand};
-use harness::{checks, cluster, guest, hosts, images, sandbox, sweep};
+use harness::{checks, cluster, guest, hosts, images, sandbox, suite, sweep};
 use kit_artifact::Architecture;
 
 #[derive(Debug, Parser)]
@@ -80,6 +80,20 @@ enum Command {
         #[arg(long, default_value = ".")]
         root: PathBuf,
     },
+    /// Runs built tests, each program and each scenario in its own sandbox
+    Test {
+        #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
+        cache: PathBuf,
+        #[command(flatten)]
+        options: suite::Options,
+    },
+    /// Lists the scenarios of these areas or with this text in their names, or all of them
+    Scenarios { names: Vec<String> },
+    /// Writes the CPU time of the tests that passed in their latest run to tests/costs.txt
+    RecordCosts {
+        #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
+        cache: PathBuf,
+    },
     /// Fails if a test run leaked resources on this machine
     Leftovers,
     /// The first process of a test host
@@ -113,6 +127,9 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         Command::Cluster(args) => cluster::run(args),
         Command::Check { root } => checks::run(&root),
+        Command::Test { cache, options } => suite::run(&cache, &options),
+        Command::Scenarios { names } => suite::list(&names).map(|()| ExitCode::SUCCESS),
+        Command::RecordCosts { cache } => suite::record(&cache).map(|()| ExitCode::SUCCESS),
         Command::Leftovers => sweep::leftovers(),
         Command::HostInit { id, dir } => hosts::host_init(&id, &dir),
         Command::Sweep => sweep::everything().map(|()| ExitCode::SUCCESS),

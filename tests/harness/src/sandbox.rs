@@ -27,7 +27,6 @@ const MEMORY_ENV: &str = "FLYNN_SANDBOX_MEMORY";
 pub const INIT_PID: &str = "init.pid";
 /// How many seconds the command may take, instead of [`LIMIT`].
 pub const LIMIT_ENV: &str = "FLYNN_SANDBOX_LIMIT";
-/// The longest test suite takes two thirds of this on two cores.
 const LIMIT: Duration = Duration::from_secs(75 * 60);
 /// The exit status after a timeout, as with timeout(1).
 const TIMED_OUT: u8 = 124;
@@ -77,7 +76,11 @@ fn run_child(
         wait_for(&ready, &mut child, Duration::from_secs(60))?;
         slirp = start_slirp(child.id(), state)?;
         std::fs::write(&online, "")?;
-        wait_at_most(&mut child, limit)
+        let ended = wait_at_most(&mut child, limit)?;
+        if ended.is_none() {
+            list_processes(state);
+        }
+        Ok(ended)
     })();
     drop(child.kill());
     drop(child.wait());
@@ -94,6 +97,14 @@ fn run_child(
             ExitCode::from(TIMED_OUT)
         }
     })
+}
+
+/// Shows what a command that hangs may be waiting for.
+fn list_processes(state: &Path) {
+    let init = std::fs::read_to_string(state.join(INIT_PID)).unwrap_or_default();
+    let mut enter = Command::new("nsenter");
+    enter.args(["--target", &init, "--pid", "--mount"]);
+    drop(enter.args(["ps", "axf", "-o", "pid,etime,wchan:20,comm"]).status());
 }
 
 fn exit_code(status: ExitStatus) -> ExitCode {
@@ -248,6 +259,17 @@ pub(crate) fn reap_until(main: libc::pid_t) -> anyhow::Result<ExitCode> {
 /// Pauses an init without children, until it may have adopted one.
 fn pause_without_children() {
     std::thread::sleep(Duration::from_millis(50));
+}
+
+/// Has the kernel kill the command's process when the thread that starts it exits.
+pub(crate) fn kill_with_parent(command: &mut Command) {
+    // SAFETY: the closure makes one system call, which only sets a flag of the new process.
+    unsafe {
+        command.pre_exec(|| {
+            libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
+            Ok(())
+        })
+    };
 }
 
 pub(crate) fn die_with_parent() -> anyhow::Result<()> {

@@ -171,7 +171,7 @@ fn mounted_layers_keep_their_ids_and_are_writable() {
         if kind == "squashfs" && outcome.init.contains("operation not supported") {
             // Older kernels cannot map ids of squashfs. The image store unpacks the layers there.
             assert!(kernel() < (6, 2), "this kernel should map ids of squashfs: {}", outcome.init);
-            let line = b"skipped: mounted_layers_keep_their_ids_and_are_writable: \
+            let line = b"unsupported: mounted_layers_keep_their_ids_and_are_writable: \
                 idmapped squashfs needs Linux 6.2\n";
             std::io::stdout().write_all(line).unwrap();
             continue;

@@ -1,6 +1,5 @@
 //! Tests of `arguments::app_option`.
 
-use clap::Command;
 use cli::internals::arguments_app_option::Scan;
 use cli::internals::commands::Command;
 

@@ -99,7 +99,7 @@ async fn http_and_https_answer_on_ipv6_too() {
     let (http, https) = (router.http().port(), router.https().port());
     assert_eq!(get_host(([127, 0, 0, 1], http).into(), "h", "/").await.status, 200);
     if std::net::TcpListener::bind("[::1]:0").is_err() {
-        let line = b"skipped: http_and_https_answer_on_ipv6_too: this machine has no IPv6\n";
+        let line = b"unsupported: http_and_https_answer_on_ipv6_too: this machine has no IPv6\n";
         return std::io::Write::write_all(&mut std::io::stdout(), line).unwrap();
     }
     let loopback = std::net::Ipv6Addr::LOCALHOST;

@@ -97,7 +97,7 @@ fn transfer(ends: &[End], megabytes: u32) -> anyhow::Result<f64> {
 }
 
 /// The baseline is a tunnel between two more machines on the same network, which run nothing else.
-#[expect(clippy::print_stdout, reason = "soak runs report their figures")]
+#[expect(clippy::print_stdout, reason = "the log reports the figures")]
 fn compare_with_plain_wireguard(network: &Hosts, jobs: &[End]) -> anyhow::Result<()> {
     let hosts = [network.add("plain1")?, network.add("plain2")?];
     let keys = [command::output(&["wg", "genkey"])?, command::output(&["wg", "genkey"])?];

@@ -258,7 +258,7 @@ fn log(platform: &Platform, app: &str) -> String {
 }
 
 /// Progress, and the figures for docs/reliability.md.
-#[expect(clippy::print_stdout, reason = "soak runs report their figures")]
+#[expect(clippy::print_stdout, reason = "the log reports the figures")]
 fn note(text: &str) {
     static START: std::sync::OnceLock<std::time::Instant> = std::sync::OnceLock::new();
     println!("{:4} s  {text}", START.get_or_init(std::time::Instant::now).elapsed().as_secs());

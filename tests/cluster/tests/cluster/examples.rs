@@ -180,7 +180,7 @@ pub(crate) async fn deploy(
 }
 
 /// The second build runs tools from the layers of the first. Returns the output of the first push.
-#[expect(clippy::print_stdout, reason = "soak runs report their timings")]
+#[expect(clippy::print_stdout, reason = "the log reports the timings")]
 pub(crate) async fn push_twice(
     platform: &Platform,
     example: &Example,

@@ -1,4 +1,4 @@
-//! The floating IP on three real daemons, with stand-ins for routers and without a platform. `script/soak floating-ip`
+//! The floating IP on three real daemons, with stand-ins for routers and without a platform. `several_hosts/floating_ip.rs`
 //! measures it with a platform.
 
 pub(crate) mod client;

@@ -193,7 +193,7 @@ fn a_schedule_survives_faults_at_its_due_times() {
 }
 
 /// A figure for docs/reliability.md.
-#[expect(clippy::print_stdout, reason = "soak runs report their figures")]
+#[expect(clippy::print_stdout, reason = "the log reports the figures")]
 fn note(text: &str) {
     println!("{text}");
 }

@@ -152,7 +152,7 @@ mod tests {
     fn filter_allows_only_the_listed_devices() {
         load(&rules(&[])).unwrap();
         let Some(unified) = crate::cgroup::Cgroups::detect().unwrap().unified else {
-            let line = b"skipped: filter_allows_only_the_listed_devices: no cgroup v2\n";
+            let line = b"unsupported: filter_allows_only_the_listed_devices: no cgroup v2\n";
             return std::io::Write::write_all(&mut std::io::stdout(), line).unwrap();
         };
         let dir = unified.join(format!("flynn-t-container-devices-{}", std::process::id()));

@@ -24,7 +24,7 @@ async fn run(shell: &[OsString], resource: &Provisioned, script: &str) -> String
 pub(crate) async fn awkward_data_survives(provider: &Provider, directory: &Path) {
     let version = Command::new("node").arg("--version").output().await.unwrap().stdout;
     if version.as_slice() < b"v20".as_slice() {
-        return report("skipped: the console requires Node.js 20, as in the image");
+        return report("unsupported: the console requires Node.js 20, as in the image");
     }
     let (shop, copy) = (provider.create().await, provider.create().await);
     let shell = appliance_mongodb::console::install(&provider.seed, &login(&shop), directory).await;

@@ -164,7 +164,7 @@ async fn the_console_runs_scripts(provider: &Provider, directory: &Path) {
     };
     let (_, version) = run(tokio::process::Command::new("node").arg("--version")).await;
     if version.as_str() < "v20" {
-        return report("skipped: the console requires Node.js 20, as in the image");
+        return report("unsupported: the console requires Node.js 20, as in the image");
     }
     let printed = "7\nitems\n[ { _id: 7 } ]\nReferenceError: missing is not defined\n";
     assert_eq!(

@@ -37,7 +37,7 @@ pub(crate) fn can_run() -> bool {
     #[cfg(not(target_arch = "x86_64"))]
     let has_avx = false;
     if !has_avx {
-        report("skipped: MongoDB requires AVX");
+        report("unsupported: MongoDB requires AVX");
     }
     has_avx
 }

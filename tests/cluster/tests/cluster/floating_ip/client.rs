@@ -69,7 +69,7 @@ impl OutsideLoad {
     }
 
     /// Stops after the next successful request, and prints the figures for docs/reliability.md.
-    #[expect(clippy::print_stdout, reason = "soak runs report their figures")]
+    #[expect(clippy::print_stdout, reason = "the log reports the figures")]
     pub(crate) async fn stop(self, what: &str) -> anyhow::Result<Report> {
         let served = self.until_served().await;
         self.stop.store(true, Ordering::Relaxed);
