@@ -218,7 +218,7 @@ async fn check_secrets_and_project(platform: &Platform) -> anyhow::Result<()> {
     let shared = platform.flynn(&["env", "shared", "--team", "sales", "get", "SMTP_URL"])?;
     ensure!(shared == "smtp://mail.example.com\n", "{shared}");
     // The new job gets its variables from the controller, not from the host's record of an earlier job.
-    platform.flynn(&["-a", "shop", "env", "set", "--shared", "COPY=TOKEN"])?;
+    platform.flynn(&["-a", "shop", "env", "set", "--shared", "COPY=SENTRY_TOKEN"])?;
     let variables = [&READABLE[..], &WRITE_ONLY, &["COPY=shared hidden value"]].concat();
     check_shop(platform, "shop", &variables).await?;
     let listed = platform.flynn(&["-a", "shop", "env"])?;
