@@ -112,4 +112,4 @@ packages() {
 }
 
 packages_up=(mmdebstrap squashfs-tools erofs-utils e2fsprogs nftables iproute2 util-linux git curl ca-certificates gcc libc6-dev)
-packages_test=("${packages_up[@]}" age chromium fonts-dejavu-core fonts-inter gpg gpg-agent gpgv procps slirp4netns dnsutils postgresql jq libargon2-1 libestr0 libfastjson4 liblognorm5 liblua5.3-0 libopentracing-c-wrapper0 libsodium23 libwrap0 libxml2 nodejs node-semver openjdk-17-jre-headless openssh-client patchelf python3 python3-aiosmtpd shellcheck xz-utils iptables tcpdump ufw wireguard-go wireguard-tools unzip zstd zsh fish)
+packages_test=("${packages_up[@]}" age chromium fonts-dejavu-core fonts-inter gpg gpg-agent gpgv procps slirp4netns dnsutils postgresql jq libargon2-1 libestr0 libfastjson4 liblognorm5 liblua5.3-0 libopentracing-c-wrapper0 libsodium23 libwrap0 libxml2 nodejs node-semver openjdk-17-jre-headless openssh-client patchelf python3 python3-aiosmtpd python3-venv shellcheck xz-utils iptables tcpdump ufw wireguard-go wireguard-tools unzip zstd zsh fish)

@@ -82,17 +82,18 @@ enum Command {
     },
     /// Runs built tests, each program and each scenario in its own sandbox
     Test {
-        #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
-        cache: PathBuf,
+        /// Directory for the output and the result of each test
+        #[arg(long, env = "FLYNN_TEST_LOGS")]
+        logs: PathBuf,
         #[command(flatten)]
         options: suite::Options,
     },
     /// Lists the scenarios of these areas or with this text in their names, or all of them
     Scenarios { names: Vec<String> },
-    /// Writes the CPU time of the tests that passed in their latest run to tests/costs.txt
+    /// Writes the CPU time of the tests that passed in the latest run to tests/costs.txt
     RecordCosts {
-        #[arg(long, env = "FLYNN_CACHE", default_value = "/var/cache/flynn")]
-        cache: PathBuf,
+        #[arg(long, env = "FLYNN_TEST_LOGS")]
+        logs: PathBuf,
     },
     /// Fails if a test run leaked resources on this machine
     Leftovers,
@@ -127,9 +128,9 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         Command::Cluster(args) => cluster::run(args),
         Command::Check { root } => checks::run(&root),
-        Command::Test { cache, options } => suite::run(&cache, &options),
+        Command::Test { logs, options } => suite::run(&logs, &options),
         Command::Scenarios { names } => suite::list(&names).map(|()| ExitCode::SUCCESS),
-        Command::RecordCosts { cache } => suite::record(&cache).map(|()| ExitCode::SUCCESS),
+        Command::RecordCosts { logs } => suite::record(&logs).map(|()| ExitCode::SUCCESS),
         Command::Leftovers => sweep::leftovers(),
         Command::HostInit { id, dir } => hosts::host_init(&id, &dir),
         Command::Sweep => sweep::everything().map(|()| ExitCode::SUCCESS),

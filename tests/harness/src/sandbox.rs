@@ -137,7 +137,9 @@ fn complain(argv: &[OsString], limit: Duration) {
 /// enough for everything but builds.
 fn start_slirp(pid: u32, state: &Path) -> anyhow::Result<Option<Child>> {
     let log = std::fs::File::create(state.join("slirp.log"))?;
-    let started = Command::new("slirp4netns")
+    let mut command = Command::new("slirp4netns");
+    kill_with_parent(&mut command);
+    let started = command
         .args(["--configure", "--mtu=65520", "--disable-host-loopback"])
         .arg(pid.to_string())
         .arg("tap0")

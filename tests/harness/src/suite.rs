@@ -36,7 +36,7 @@ pub struct Options {
     /// Include the scenarios that are not in the core
     #[arg(long)]
     full: bool,
-    /// Leave out the tests whose latest run passed
+    /// Leave out the tests that have a passed result in the logs
     #[arg(long)]
     resume: bool,
     /// How many tests run at once
@@ -48,7 +48,7 @@ pub struct Options {
 }
 
 /// Runs the selected tests in the checkout that is the working directory.
-pub fn run(cache: &Path, options: &Options) -> anyhow::Result<ExitCode> {
+pub fn run(logs: &Path, options: &Options) -> anyhow::Result<ExitCode> {
     let messages = read(&options.build_messages)?;
     let scenarios = scenarios::parse(&read(Path::new(scenarios::FILE))?)?;
     let mut tests = selection::select(&Program::all_built(&messages)?, &scenarios, options)?;
@@ -56,10 +56,11 @@ pub fn run(cache: &Path, options: &Options) -> anyhow::Result<ExitCode> {
     // A test without a recorded cost may be long.
     tests.sort_by_key(|test| std::cmp::Reverse(costs.get(&test.name).unwrap_or(u32::MAX)));
 
-    let logs = Logs::open(cache)?;
-    let _lock = logs.lock()?;
+    let logs = Logs::open(logs)?;
     let selected = tests.len();
-    tests.retain(|test| !(options.resume && logs.passed(&test.name).is_some()));
+    tests.retain(|test| {
+        !(options.resume && logs.passed(&test.name).is_some_and(|pass| pass.is_complete))
+    });
     tests.iter().try_for_each(|test| logs.remove(&test.name))?;
     if options.resume {
         print(&format!("resuming: {} of {selected} have passed before", selected - tests.len()));
@@ -96,15 +97,18 @@ fn report(logs: &Logs, outcomes: &[(Test, Outcome)]) -> ExitCode {
     if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Writes the cost of every test whose latest run passed to the repository. Other tests keep their recorded cost.
-pub fn record(cache: &Path) -> anyhow::Result<()> {
-    let logs = Logs::open(cache)?;
+/// Writes the cost of every test with a passed result to the repository. Other tests keep their recorded cost.
+pub fn record(logs: &Path) -> anyhow::Result<()> {
+    let logs = Logs::open(logs)?;
     let recorded = Costs::parse(&read(Path::new(costs::FILE))?)?;
     let scenarios = scenarios::parse(&read(Path::new(scenarios::FILE))?)?;
     let programs = crate::checks::test_programs(Path::new("."))?;
     let (mut costs, mut measured) = (Costs::default(), 0);
     for name in programs.into_iter().chain(scenarios.into_iter().map(|scenario| scenario.name)) {
-        let latest = logs.passed(&name).and_then(|pass| pass.cpu_seconds);
+        // A test that skipped a part costs more on other machines.
+        let pass =
+            logs.passed(&name).filter(|pass| pass.is_complete || recorded.get(&name).is_none());
+        let latest = pass.and_then(|pass| pass.cpu_seconds);
         measured += usize::from(latest.is_some());
         if let Some(seconds) = latest.or(recorded.get(&name)) {
             costs.insert(name, seconds);

@@ -157,9 +157,18 @@ fn a_backup_restores_an_app_with_its_databases_and_volume() {
     });
 }
 
-/// A platform with a migrated domain is restored on three hosts as a held copy, and updated from the last host.
 #[test]
 fn backup_restores_on_empty_hosts() {
+    restores_as_held_copy(1, false);
+}
+
+#[test]
+fn a_backup_with_a_migrated_domain_restores_on_three_hosts() {
+    restores_as_held_copy(3, true);
+}
+
+/// The copy is released, and then updated from its last host. The domain is migrated before or after the backup.
+fn restores_as_held_copy(hosts: usize, migrates_first: bool) {
     let dir = tempfile::tempdir().unwrap();
     let (file, settings) = (dir.path().join("backup.tar"), dir.path().join("flynnrc"));
     let (user_home, mut saved) = (dir.path().join("user"), None);
@@ -174,7 +183,9 @@ fn backup_restores_on_empty_hosts() {
         configure_git(&platform)?;
         let site = Example::new(&platform, SITE)?;
         site.git(&platform, &["push", "flynn", "main"])?;
-        domain::migrate(&platform, &site, &user_home).await?;
+        if migrates_first {
+            domain::migrate(&platform, &site, &user_home).await?;
+        }
         let commit = site.git(&platform, &["rev-parse", "HEAD"])?;
         if let Some(s3) = &s3 {
             schedule::check(&platform, s3).await?;
@@ -201,6 +212,9 @@ fn backup_restores_on_empty_hosts() {
         std::fs::rename(stored.path(), &file)?;
         saved = Some((sums, commit, history, begun, platform.bootstrap_output.clone()));
         std::fs::copy(platform.home().join("flynnrc"), &settings)?;
+        if !migrates_first {
+            domain::migrate(&platform, &site, &user_home).await?;
+        }
         Ok(())
     });
     let (sums, commit, history, begun, old_bootstrap) = saved.unwrap();
@@ -208,7 +222,7 @@ fn backup_restores_on_empty_hosts() {
     let options = ["--from-backup", &file.to_string_lossy(), "--hold"].map(str::to_owned);
     on_prepared_cluster(
         "restored",
-        3,
+        hosts,
         async || Ok(((), options.into())),
         async |cluster, ()| {
             let platform = &cluster.platform;
@@ -229,7 +243,9 @@ fn backup_restores_on_empty_hosts() {
             let meta = platform.flynn(&["-a", "controller", "meta"])?;
             ensure!(meta.contains("flynn-cluster-id"), "a restored cluster has a new id: {meta}");
             configure_git(platform)?;
-            domain::add_old_cluster(platform, &old_bootstrap)?;
+            if migrates_first {
+                domain::add_old_cluster(platform, &old_bootstrap)?;
+            }
             let site = Example::clone_app(platform, SITE)?;
             site.until_page(platform, "This page is a file.").await?;
             ensure!(site.git(platform, &["rev-parse", "HEAD"])? == commit);
@@ -243,7 +259,9 @@ fn backup_restores_on_empty_hosts() {
             site.git(platform, &["commit", "-q", "--allow-empty", "-m", "again"])?;
             site.git(platform, &["push", "flynn", "HEAD"]).context("a restored app is pushed")?;
             platform.flynn(&["-a", APP, "scale", "web=2"]).context("a restored app is scaled")?;
-            domain::responds(platform)?;
+            if migrates_first {
+                domain::responds(platform)?;
+            }
             automation::check(platform, &user_home).await?;
             accounts::check(platform, &user_home).await
         },

@@ -59,6 +59,8 @@ static ENGINES: [Engine; 3] = [
 fn database_engines_keep_their_data() {
     let engines: &[&'static Engine] = &ENGINES.each_ref();
     let items = ["pushed", "deployed", "restarted", "updated"];
+    let directory = tempfile::tempdir().unwrap();
+    let backup = &directory.path().join("backup.tar").to_string_lossy().into_owned();
     on_platform_with_disk("engines", async |mut platform| {
         push(&platform, engines).await?;
         in_parallel(engines, async |engine| commands::run(&platform, engine).await)?;
@@ -79,18 +81,7 @@ fn database_engines_keep_their_data() {
         check(&platform, 3).context("after an update")?;
         note("the data survived an update");
 
-        drill::run(&platform, engines).await
-    });
-}
-
-#[test]
-fn database_engines_are_restored_on_three_hosts_and_fail_over() {
-    let engines: &[&'static Engine] = &ENGINES.each_ref();
-    let directory = tempfile::tempdir().unwrap();
-    let backup = &directory.path().join("backup.tar").to_string_lossy().into_owned();
-    on_platform("enginesb", async |platform| {
-        push(&platform, engines).await?;
-        in_parallel(engines, async |engine| add_item(&platform, engine.app, "saved").await)?;
+        drill::run(&platform, engines).await?;
         platform.flynn(&["cluster", "backup", "-f", backup])?;
         for engine in engines {
             until_resource_shows(&platform, engine, " ago").await?;
@@ -99,7 +90,7 @@ fn database_engines_are_restored_on_three_hosts_and_fail_over() {
     });
     on_restored_cluster("enginesr", 3, backup, async |mut cluster| {
         in_parallel(engines, async |engine| {
-            until_items(&cluster.platform, engine.app, &["saved"]).await
+            until_items(&cluster.platform, engine.app, &items).await
         })
         .context("after a cluster restore")?;
         note("the data survived a cluster restore");

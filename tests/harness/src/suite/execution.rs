@@ -26,28 +26,20 @@ pub(super) struct Logs(PathBuf);
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Pass {
+    /// Whether it skipped nothing for lack of a download.
+    pub(super) is_complete: bool,
     pub(super) cpu_seconds: Option<u32>,
 }
 
 impl Logs {
-    pub(super) fn open(cache: &Path) -> anyhow::Result<Self> {
-        let directory = cache.join("test-logs");
-        std::fs::create_dir_all(&directory)
+    pub(super) fn open(directory: &Path) -> anyhow::Result<Self> {
+        std::fs::create_dir_all(directory)
             .with_context(|| format!("cannot create {}", directory.display()))?;
-        Ok(Self(directory))
+        Ok(Self(directory.to_owned()))
     }
 
     pub(super) fn directory(&self) -> &Path {
         &self.0
-    }
-
-    /// Excludes other runs until the result is dropped.
-    pub(super) fn lock(&self) -> anyhow::Result<File> {
-        let directory = File::open(&self.0)?;
-        directory.try_lock().with_context(|| {
-            format!("another run is using {}: wait until it has finished", self.0.display())
-        })?;
-        Ok(directory)
     }
 
     fn path(&self, name: &str, extension: &str) -> PathBuf {
@@ -177,9 +169,10 @@ impl Runner<'_> {
         let cpu_time = clock.and_then(|clock| clock.elapsed());
         outcome.cpu_seconds = cpu_time.map(|time| time.as_secs_f64().round() as u32);
         outcome.seconds = started.elapsed().as_secs();
-        // A test that has skipped something is repeated by a resumed run, and its cost is not recorded.
-        if outcome.failure.is_none() && !outcome.has_skipped() {
-            let pass = serde_json::to_vec(&Pass { cpu_seconds: outcome.cpu_seconds })?;
+        if outcome.failure.is_none() {
+            let pass =
+                Pass { is_complete: !outcome.has_skipped(), cpu_seconds: outcome.cpu_seconds };
+            let pass = serde_json::to_vec(&pass)?;
             std::fs::write(self.logs.path(&test.name, "passed"), pass)?;
         }
         Ok(outcome)

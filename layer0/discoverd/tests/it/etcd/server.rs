@@ -28,13 +28,12 @@ pub(super) struct Etcd {
 
 impl Etcd {
     /// A server that is not started yet; `None` if etcd is not installed.
-    #[expect(clippy::print_stderr, reason = "script/test counts skipped tests")]
     pub(super) fn new(flags: &[&str]) -> Option<Self> {
         let Some(root) = std::env::var_os("FLYNN_TEST_ETCD_ROOT").filter(|root| !root.is_empty())
         else {
-            eprintln!(
-                "skipped: FLYNN_TEST_ETCD_ROOT is not set; script/test-package prints its value"
-            );
+            // The test harness would discard the output of `eprintln!`.
+            let line = b"\nskipped: etcd: FLYNN_TEST_ETCD_ROOT is not set\n";
+            std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
             return None;
         };
         // An address of its own, so that its ports are still free after a restart.

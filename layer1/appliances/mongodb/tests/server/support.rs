@@ -42,9 +42,9 @@ pub(crate) fn can_run() -> bool {
     has_avx
 }
 
-#[expect(clippy::print_stderr, reason = "measured times belong into the test's output")]
+/// Prints a measurement or an omission. The test harness would discard the output of `eprintln!`.
 pub(crate) fn report(text: &str) {
-    eprintln!("{text}");
+    std::io::Write::write_all(&mut std::io::stderr(), format!("\n{text}\n").as_bytes()).unwrap();
 }
 
 /// Repeats `attempt` until it succeeds.

@@ -88,9 +88,9 @@ fn dashboard_queries() -> Vec<String> {
 #[tokio::test]
 async fn prometheus_scrapes_with_a_token_and_runs_the_dashboard() {
     let Some(root) = std::env::var_os("FLYNN_TEST_PROMETHEUS_ROOT").map(PathBuf::from) else {
-        return eprintln!(
-            "skipped: FLYNN_TEST_PROMETHEUS_ROOT is not set; see script/test-package prometheus"
-        );
+        // The test harness would discard the output of `eprintln!`.
+        let line = b"\nskipped: Prometheus: FLYNN_TEST_PROMETHEUS_ROOT is not set\n";
+        return std::io::Write::write_all(&mut std::io::stderr(), line).unwrap();
     };
     let (cluster, directory) = (Cluster::start(true).await, tempfile::tempdir().unwrap());
     cluster.report();
