@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    Cluster, DOMAIN, Node, Platform, on_cluster, on_platform, on_platform_with_disk,
-    on_restored_cluster, on_wireguard_cluster, until,
+    Cluster, DOMAIN, Node, Platform, on_cluster, on_platform_with_disk, on_restored_cluster,
+    on_wireguard_cluster, until,
 };
 
 use crate::encryption::{capture, ensure_encrypted};

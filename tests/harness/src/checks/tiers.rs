@@ -8,7 +8,7 @@ use crate::suite::costs::{self, Costs};
 use crate::suite::scenarios::{self, CLUSTER_PROGRAM};
 
 /// The CPU seconds that the core scenarios may cost together.
-const CORE_BUDGET: u32 = 1000;
+const CORE_BUDGET: u32 = 900;
 /// The CPU seconds that all test programs may cost together.
 const PROGRAMS_BUDGET: u32 = 2000;
 const CLUSTER_SOURCES: &str = "tests/cluster/tests/cluster/";

@@ -18,7 +18,7 @@ use super::{Definition, definitions, say};
 use crate::mirrors::Mirrors;
 
 /// Increased when layers are made in another way, so that cached ones are not used.
-const RECIPE: u32 = 4;
+const RECIPE: u32 = 5;
 /// An older Debian layer is built again, so that it gets security updates.
 const MAX_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 

@@ -172,6 +172,8 @@ async fn fuzz(
         .args(["--seed", &seed, "--max-examples", &setting("EXAMPLES", "5")])
         .args(["--phases", &setting("PHASES", "coverage,fuzzing"), "--generation-database=none"])
         .args(["--checks=not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance"])
+        // `POST /build-claims` waits for 20 seconds if no build is queued.
+        .arg("--request-timeout=60")
         .args(["--no-shrink", "--suppress-health-check=all", "--warnings=off", "--max-redirects=0"]);
     let mut run = tokio::task::spawn_blocking(move || command.status().unwrap());
     let mut findings = BTreeSet::new();
