@@ -144,6 +144,8 @@ async fn a_full_disk_stops_only_what_grows() {
     platform.provider.reset(&greedy).await.unwrap().finish(|_| {}).await.unwrap();
     assert!(run(&greedy, "SHOW TABLES").await.unwrap().is_empty());
     drop(ballast);
+    // The guard kills the user's sessions after it has granted the privileges, so a statement can commit and still fail.
+    let create = "CREATE OR REPLACE TABLE big (id serial, line text)";
     until("it can create tables", async || run(&greedy, create).await.is_ok()).await;
     until("it can write again", async || run(&greedy, fill).await.is_ok()).await;
     platform.stop().await;
