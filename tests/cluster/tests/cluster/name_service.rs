@@ -1,48 +1,115 @@
-//! The programs are static, so they must not load the name service modules of the machine.
+//! The programs are static, so they must load nothing from the machine or the image in which they run.
 
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use cluster_tests::binaries;
 
-/// Ends the process that loads it, as a module that is linked to another C library does.
-const MODULE: &str =
+/// Ends the process that loads it.
+const TRAP: &str =
     "#include <unistd.h>\n__attribute__((constructor)) static void trap(void) { _exit(99); }\n";
+/// A static program without our precaution, which shows that the modules are a hazard.
+const CONTROL: &str = "#include <netdb.h>\nint main(void) { struct addrinfo *found; \
+    return getaddrinfo(\"listed.test\", 0, 0, &found) != 0; }\n";
 const WITH_OWN_ETC: &str = r#"mount --bind "$1" /etc && exec "${@:2}""#;
+
+/// Functions of the C library that load name service modules, unless `kit_nss` is used.
+const LOOKUPS: [&str; 5] = ["getaddrinfo", "getpwuid_r", "getpwnam_r", "getgrgid_r", "getgrnam_r"];
+/// Functions that load character set converters or locales, which nothing prevents.
+const LOADERS: [&str; 2] = ["iconv_open", "newlocale"];
+
+/// A command for each program that links a lookup. It resolves `DOMAIN`, and fails to connect.
+const COMMANDS: [(&str, &str); 5] = [
+    ("flynn", "apps"),
+    ("flynn-host", "ps --host-url http://DOMAIN:1113"),
+    ("sdutil", "--discoverd DOMAIN:1111 services web"),
+    ("flynn-core", "postgres-load"),
+    ("flynn-component", "file get /file"),
+];
+
+/// A directory that is both `/etc` and the first place for libraries.
+struct System {
+    etc: tempfile::TempDir,
+    /// The libraries of the system images, whose C library is newer than the one that is linked.
+    libraries: PathBuf,
+}
+
+impl System {
+    fn new() -> Self {
+        let root = std::env::var_os("FLYNN_TEST_POSTGRES_ROOT").expect("run this with script/test");
+        let libraries = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
+        let system =
+            Self { etc: tempfile::tempdir().unwrap(), libraries: Path::new(&root).join(libraries) };
+        system.write("hosts", "127.0.0.1 listed.test controller.listed.test\n");
+        system.compile(TRAP, &["-shared", "-fPIC", "-o", "libnss_trap.so.2"]);
+        system.compile(CONTROL, &["-static", "-o", "control"]);
+        system
+    }
+
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.etc.path().join(name), text).unwrap();
+    }
+
+    fn compile(&self, source: &str, arguments: &[&str]) {
+        self.write("source.c", source);
+        let mut compiler = Command::new("gcc");
+        let done =
+            compiler.args(arguments).arg("source.c").current_dir(&self.etc).output().unwrap();
+        assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
+    }
+
+    /// Returns the exit code and stderr. The network namespace is empty, so nothing is sent anywhere.
+    fn run(&self, program: &Path, line: &str, domain: &str) -> (Option<i32>, String) {
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "--net", "bash", "-c", WITH_OWN_ETC, "-"]).arg(self.etc.path());
+        command.args(["env", "-i", "FLYNNRC=/etc/flynnrc", "PGPASSWORD=unused", "LANG=C.UTF-8"]);
+        command.arg(format!("LD_LIBRARY_PATH=/etc:{}", self.libraries.display()));
+        command.args([format!("PGHOST={domain}"), format!("BLOBSTORE_URL=http://{domain}")]);
+        command.arg(program).args(line.replace("DOMAIN", domain).split(' '));
+        let done = command.output().unwrap();
+        (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
+    }
+}
+
+/// Which of `functions` the program contains.
+fn linked<'a>(program: &Path, functions: &[&'a str]) -> Vec<&'a str> {
+    let symbols = Command::new("nm").arg("--no-sort").arg(program).output().unwrap().stdout;
+    let symbols = String::from_utf8_lossy(&symbols);
+    assert!(symbols.contains(" main\n"), "{} has no symbols", program.display());
+    functions.iter().copied().filter(|name| symbols.contains(&format!(" {name}\n"))).collect()
+}
 
 #[test]
 fn programs_load_no_name_service_module() {
-    let etc = tempfile::tempdir().unwrap();
-    let write = |name, text| std::fs::write(etc.path().join(name), text).unwrap();
-    write("trap.c", MODULE);
-    write("nsswitch.conf", "hosts: trap files dns\npasswd: trap files\n");
-    write("hosts", "127.0.0.1 listed.test controller.listed.test\n");
-    let mut compiler = Command::new("gcc");
-    compiler.args(["-shared", "-fPIC", "-o", "libnss_trap.so.2", "trap.c"]).current_dir(&etc);
-    assert!(compiler.status().unwrap().success());
+    let (system, bin) = (System::new(), binaries().unwrap());
+    // `hesiod` is a real module, which loads the other C library.
+    for module in ["trap", "hesiod"] {
+        system.write(
+            "nsswitch.conf",
+            &format!("hosts: {module} files dns\npasswd: {module} files\n"),
+        );
+        let control = system.run(Path::new("/etc/control"), "", "").0;
+        assert!(matches!(control, None | Some(99)), "{module}: {control:?}");
 
-    // The network namespace is empty, so nothing is sent anywhere.
-    let run = |program: &std::path::Path, line: &str| {
-        let mut command = Command::new("unshare");
-        command.args(["--mount", "--net", "bash", "-c", WITH_OWN_ETC, "-"]).arg(etc.path());
-        command.args(["env", "-i", "FLYNNRC=/etc/flynnrc", "LD_LIBRARY_PATH=/etc"]);
-        let done = command.arg(program).args(line.split(' ')).output().unwrap();
-        (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
-    };
-    assert_eq!(run("/usr/bin/getent".as_ref(), "hosts listed.test").0, Some(99));
-
-    let bin = binaries().unwrap();
-    for domain in ["listed.test", "unlisted.test"] {
-        let pin = format!("{}=", "A".repeat(43));
-        let add = format!("cluster add --no-git -f -d -p {pin} test {domain} key");
-        assert_eq!(run(&bin.join("flynn"), &add).0, Some(0));
-        for (program, line) in [
-            ("flynn", "apps".to_owned()),
-            ("flynn-host", format!("ps --host-url http://{domain}:1113")),
-            ("sdutil", format!("--discoverd {domain}:1111 services web")),
-        ] {
-            let (status, errors) = run(&bin.join(program), &line);
-            assert_eq!(status, Some(1), "{program} {line}: {errors}");
-            assert!(errors.contains(domain), "{program} {line}: {errors}");
+        for domain in ["listed.test", "unlisted.test"] {
+            let add = format!("cluster add --no-git -f -d -p {}= test DOMAIN key", "A".repeat(43));
+            assert_eq!(system.run(&bin.join("flynn"), &add, domain).0, Some(0));
+            for (program, line) in COMMANDS {
+                let (status, errors) = system.run(&bin.join(program), line, domain);
+                assert_eq!(status, Some(1), "{program} {line}: {errors}");
+                let has_tried = errors.contains(domain) || errors.contains("cannot connect");
+                assert!(has_tried, "{program} {line}: {errors}");
+            }
         }
+        assert_eq!(system.run(&bin.join("flynn-init"), "", "").0, Some(64));
+        assert_eq!(system.run(&bin.join("flynn-runner"), "", "").0, Some(1));
+    }
+
+    let crates = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../bin")).unwrap();
+    let names = crates.map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    for name in names.chain(["sdutil".to_owned()]) {
+        let is_tested = COMMANDS.iter().any(|(program, _)| *program == name);
+        let forbidden = [&LOADERS[..], if is_tested { &[] } else { &LOOKUPS }].concat();
+        assert_eq!(linked(&bin.join(&name), &forbidden), [""; 0], "{name}");
     }
 }
