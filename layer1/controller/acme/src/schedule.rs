@@ -15,6 +15,12 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 /// After this the authority is asked again, whatever time to wait it named.
 const LONGEST_RETRY_AFTER: Duration = Duration::from_secs(8 * 24 * 3600);
 
+/// A limit that many subscribers share, such as that of a trial domain, refills within seconds. A `Retry-After` below
+/// this is therefore followed, for [`QUICK_RETRIES`] attempts.
+const SHORT_RETRY_AFTER: Duration = Duration::from_secs(30 * 60);
+/// The delays before them are at least 1, 2, 4, … 512 s.
+const QUICK_RETRIES: u32 = 10;
+
 /// The delay until a certificate is renewed: when two thirds of its life are over, which leaves a month to mend
 /// what is wrong in the case of 90 days.
 pub fn renewal_delay(now: Duration, not_before: Duration, not_after: Duration) -> Duration {
@@ -40,6 +46,7 @@ impl Failures {
 
     /// The delay from the last failure to the next order.
     pub fn retry_delay(self, retry_after: Option<Duration>, seed: u64) -> Duration {
+        let short = retry_after.filter(|wait| *wait < SHORT_RETRY_AFTER);
         let (first, longest, count) = match self.cause {
             None => return Duration::ZERO,
             // Nothing was asked of the authority.
@@ -48,7 +55,14 @@ impl Failures {
             // The second attempt uses the other challenge.
             Some(Cause::Validation) if self.count < 2 => (MINUTE, MINUTE, 1),
             Some(Cause::Validation) => (10 * MINUTE, DAY, self.count - 1),
-            Some(Cause::Refused | Cause::RateLimited) => (60 * MINUTE, DAY, self.count),
+            Some(Cause::RateLimited) => match short {
+                Some(wait) if self.count <= QUICK_RETRIES => {
+                    return wait.max(Duration::from_secs(1 << self.count.saturating_sub(1)));
+                }
+                // The quick attempts do not count for the backoff.
+                _ => (60 * MINUTE, DAY, self.count.saturating_sub(QUICK_RETRIES)),
+            },
+            Some(Cause::Refused) => (60 * MINUTE, DAY, self.count),
             Some(Cause::OverBudget) => (60 * MINUTE, 60 * MINUTE, 1),
         };
         let doubled = first.saturating_mul(1_u32 << count.saturating_sub(1).min(16));
@@ -112,8 +126,24 @@ mod tests {
     fn the_authority_decides_how_long_to_wait() {
         let limited = |after| failed(Cause::RateLimited, 1).retry_delay(Some(after), 7);
         assert_eq!(limited(hours(30)), hours(30));
-        assert!(limited(Duration::from_secs(1)) >= 30 * MINUTE, "its least is ours");
         assert_eq!(limited(hours(24 * 365)), LONGEST_RETRY_AFTER);
+    }
+
+    #[test]
+    fn a_short_retry_after_is_followed_at_first() {
+        let limited = |count, seconds: Option<u64>| {
+            let wait = seconds.map(Duration::from_secs);
+            failed(Cause::RateLimited, count).retry_delay(wait, 7).as_secs()
+        };
+        let quick: Vec<_> = (1..=QUICK_RETRIES).map(|count| limited(count, Some(1))).collect();
+        assert_eq!(quick, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512]);
+        assert_eq!((limited(1, Some(0)), limited(3, Some(200))), (1, 200));
+        for (count, seconds) in [(QUICK_RETRIES + 1, Some(1)), (1, None)] {
+            assert!((1800..=3600).contains(&limited(count, seconds)), "{count}, {seconds:?}");
+        }
+        assert!(limited(u32::MAX, Some(1)) >= 12 * 3600);
+        let refused = failed(Cause::Refused, 1).retry_delay(Some(Duration::from_secs(1)), 7);
+        assert!(refused >= 30 * MINUTE);
     }
 
     #[test]

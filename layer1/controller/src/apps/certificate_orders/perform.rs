@@ -32,6 +32,8 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
 const LEASE: Duration = Duration::from_secs(330);
 /// How often to poll for due domains without a notification.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// An order that is repeated within this time keeps its slot until then.
+const MAX_PAUSE_IN_SLOT: Duration = Duration::from_secs(10);
 /// How often to scan for routes that were created before ACME was enabled, and for leftover DNS records.
 const SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// How long routers have to receive a challenge. A router that is down does not block an order.
@@ -88,7 +90,14 @@ pub(crate) async fn keep_ordering(orders: Orders, tasks: Tasks, mut notification
                 let slot = vacancy.fill(&claim.team);
                 let (orders, node) = (orders.clone(), tasks.clone());
                 tasks.spawn("certificate", async move {
-                    orders.work(&claim, &node).await;
+                    let pause = orders.work(&claim, &node).await;
+                    // Freeing the slot wakes the loop, which would otherwise wait for its next poll.
+                    if let Some(pause) = pause.filter(|pause| *pause <= MAX_PAUSE_IN_SLOT) {
+                        tokio::select! {
+                            () = node.stopping() => {}
+                            () = tokio::time::sleep(pause) => {}
+                        }
+                    }
                     drop(slot);
                 });
                 continue;
@@ -121,32 +130,33 @@ impl Orders {
         stored::claim(&self.pool.client().await?, LEASE, busy_teams).await
     }
 
-    /// Requests a domain's certificate and stores the result.
-    async fn work(&self, claim: &Claim, tasks: &Tasks) {
+    /// Requests a domain's certificate and stores the result. After a failure, returns the delay until the next order.
+    async fn work(&self, claim: &Claim, tasks: &Tasks) -> Option<Duration> {
         let domain = claim.domain.as_str();
         let result = tokio::select! {
             result = tokio::time::timeout(ORDER_TIMEOUT, Box::pin(self.order(claim))) => result,
             () = tasks.stopping() => {
                 self.release(claim).await;
-                return;
+                return None;
             }
         };
         if claim.is_shared {
             Box::pin(self.dns_records.remove(&self.settings, Some(domain), LEASE)).await;
         }
         let stored = match result.unwrap_or_else(|_| Ok(Err(OrderError::late()))) {
-            Ok(Ok(issued)) => self.succeed(claim, &issued).await,
-            Ok(Err(error)) => self.fail(claim, &error).await,
+            Ok(Ok(issued)) => self.succeed(claim, &issued).await.map(|()| None),
+            Ok(Err(error)) => self.fail(claim, &error).await.map(Some),
             Err(error) => Err(error),
         };
-        if let Err(error) = stored {
+        stored.unwrap_or_else(|error| {
             // The claim stays until it expires: CAs count every order.
             tracing::warn!(
                 domain,
                 ?error,
                 "cannot complete the certificate request, retrying later"
             );
-        }
+            None
+        })
     }
 
     /// The outer error is the database's, the inner one the CA's.
@@ -246,7 +256,7 @@ impl Orders {
         Ok(())
     }
 
-    async fn fail(&self, claim: &Claim, error: &OrderError) -> Result<()> {
+    async fn fail(&self, claim: &Claim, error: &OrderError) -> Result<Duration> {
         let failures = claim.failures.and(error.cause);
         let pause = failures.retry_delay(error.retry_after, rand::random());
         tracing::warn!(domain = %claim.domain, %error, ?pause, "certificate not issued");
@@ -254,7 +264,8 @@ impl Orders {
         if error.is_account_unknown {
             stored::set_account(&client, &self.settings.directory, None).await?;
         }
-        claim.fail(Change::begin(&mut client).await?, failures, error, pause).await
+        claim.fail(Change::begin(&mut client).await?, failures, error, pause).await?;
+        Ok(pause)
     }
 
     async fn release(&self, claim: &Claim) {
