@@ -47,7 +47,7 @@ fn given_or_new(spec: &CertificateSpec, context: &Context<'_>) -> Result<Certifi
     if [&ca_cert, &cert, &key].iter().all(|text| !text.is_empty()) {
         return Ok(to_record(ca_cert, &Identity::from_pem(&cert, &key)?));
     }
-    let validity = Validity::starting(SystemClock::start().wall(), VALID_FOR);
+    let validity = Validity::long_lived(SystemClock::start().wall(), VALID_FOR);
     let authority = Authority::generate("Flynn", validity)?;
     let hosts: Vec<_> =
         spec.hosts.iter().map(|host| context.resolve(host)).collect::<Result<_, _>>()?;

@@ -21,7 +21,17 @@ pub struct Validity {
 /// Certificates are valid from this time before their creation, because clocks of hosts differ.
 const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 
+/// 2019-06-01 00:00:00 UTC.
+const BEFORE_APPLES_LIMIT: Duration = Duration::from_secs(1_559_347_200);
+
 impl Validity {
+    /// Ends `span` after `now`, for a certificate that clients pin and that therefore cannot be renewed. Apple's systems
+    /// refuse a server certificate that lasts more than 825 days unless it starts before July 2019, so this one does:
+    /// <https://support.apple.com/103769>.
+    pub fn long_lived(now: Wall, span: Duration) -> Self {
+        Self { not_before: Wall::from_epoch(BEFORE_APPLES_LIMIT), ..Self::starting(now, span) }
+    }
+
     /// Starts at `now` and lasts for `span`.
     pub fn starting(now: Wall, span: Duration) -> Self {
         let start = now.since_epoch().saturating_sub(CLOCK_SKEW);

@@ -235,3 +235,17 @@ fn names_and_dates_of_a_certificate_are_read() {
         assert_eq!(leaf.covers(domain), covered, "{domain}");
     }
 }
+
+#[test]
+fn a_long_lived_certificate_is_exempt_from_apples_limit() {
+    const JULY_2019: Duration = Duration::from_secs(1_561_939_200);
+    let (now, name) = (now(), "dashboard.a.test");
+    let validity = Validity::long_lived(now, YEAR * 5);
+    let authority = Authority::generate("test cluster", validity).unwrap();
+    let identity = authority.issue(&["*.a.test"], validity).unwrap();
+    let leaf = Leaf::from_pem(identity.chain_pem()).unwrap();
+    assert!(leaf.not_before.since_epoch() < JULY_2019);
+    assert_eq!(leaf.not_after.since_epoch().as_secs(), (now.since_epoch() + YEAR * 5).as_secs());
+    handshake(client_config(roots(authority.cert_pem()).unwrap()), &identity, name).unwrap();
+    handshake(client_config_pinned(identity.pin()), &identity, name).unwrap();
+}

@@ -207,7 +207,12 @@ async fn a_migration_outlives_its_worker_and_keeps_the_old_domain() {
     assert!(error.is_empty() && finished.finished_at.is_some(), "{error}");
     assert_eq!((&finished.id, finished.created_at), (&started.id, started.created_at));
     let new = finished.tls_cert.unwrap();
-    assert_eq!(Leaf::from_pem(&new.cert).unwrap().names, [NEW, "*.new.test"]);
+    let leaf = Leaf::from_pem(&new.cert).unwrap();
+    assert_eq!(leaf.names, [NEW, "*.new.test"]);
+    assert!(
+        leaf.not_before.since_epoch().as_secs() < 1_561_939_200,
+        "Safari needs a start before July 2019"
+    );
     assert_eq!(member.get("/domain").await.json(), json!({"domain": NEW, "pin": new.pin}));
     assert!(!member.get("/events").await.body.contains("PRIVATE KEY"));
     for (app, name, value) in [

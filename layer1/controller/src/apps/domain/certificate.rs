@@ -58,7 +58,7 @@ pub(super) fn reuse_or_generate<'a>(
     if let Some(known) = known.find(|known| Leaf::from_pem(&known.cert).is_ok_and(is_valid)) {
         return Ok(known.clone());
     }
-    let validity = Validity::starting(Wall::from_epoch(now), VALID_FOR);
+    let validity = Validity::long_lived(Wall::from_epoch(now), VALID_FOR);
     let failed = |error: TlsError| Error::internal(&error);
     // Clients get it in one file with the former CAs, and find an issuer by its name.
     let name = format!("Flynn {:08x}", rand::random::<u32>());
