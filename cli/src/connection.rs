@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(crate) use controller_api::Client as Controller;
-use kit_http::{Client, ClientError};
+use kit_http::{Client, ClientBuilder, ClientError};
 
 pub(crate) use events::Events;
 
@@ -20,6 +20,9 @@ const RETRY_FOR: Duration = Duration::from_secs(10);
 
 /// Stopping a job alone can take 30 s.
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long to test whether a cluster has a public certificate.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 static IGNORES_PROXY: AtomicBool = AtomicBool::new(false);
 
@@ -65,18 +68,42 @@ pub(crate) fn image_client(cluster: &Cluster) -> Result<Client, Error> {
 
 /// A client with the cluster's key for one of its services.
 fn client_of(cluster: &Cluster, url: &str, author: Option<&str>) -> Result<Client, Error> {
-    let mut builder =
-        Client::builder(url).key(&cluster.key).request_timeout(CALL_TIMEOUT).retry_for(RETRY_FOR);
+    let mut builder = builder_for(cluster, url)?
+        .key(&cluster.key)
+        .request_timeout(CALL_TIMEOUT)
+        .retry_for(RETRY_FOR);
     if let Some(author) = author {
         builder = builder.text_header(controller_api::AUTHOR_HEADER, author);
     }
+    Ok(builder.build()?)
+}
+
+/// Whether a client without the cluster's pin can verify the controller.
+pub(crate) async fn works_without_pin(cluster: &Cluster) -> bool {
+    let (url, unpinned) = (&cluster.controller_url, Cluster::default());
+    let ping = async {
+        let client = builder_for(&unpinned, url).ok()?.build().ok()?;
+        Controller::from_http(client).ping().await.ok()
+    };
+    url.starts_with("https://")
+        && matches!(tokio::time::timeout(PROBE_TIMEOUT, ping).await, Ok(Some(())))
+}
+
+/// The proxy and TLS settings for one of the cluster's services.
+fn builder_for(cluster: &Cluster, url: &str) -> Result<ClientBuilder, Error> {
+    let mut builder = Client::builder(url);
     if !IGNORES_PROXY.load(Ordering::Relaxed) {
         builder = builder.proxy(kit_http::Proxy::from_env());
     }
-    if url.starts_with("https://") {
-        builder = builder.tls(cluster_trust(cluster)?);
+    let Some(rest) = url.strip_prefix("https://") else { return Ok(builder) };
+    // These names keep the certificate that other clients pin. The same routers have a public one for the dashboard
+    // (docs/adr/0054-clients-without-a-pin.md).
+    let host = rest.split([':', '/']).next().unwrap_or(rest);
+    let domain = host.strip_prefix("controller.").or(host.strip_prefix("images."));
+    if let Some(domain) = domain.filter(|_| cluster.tls_pin.is_empty()) {
+        builder = builder.fallback_server_name(host, &format!("dashboard.{domain}"));
     }
-    Ok(builder.build()?)
+    Ok(builder.tls(cluster_trust(cluster)?))
 }
 
 /// A pin replaces verification against the system's root certificates.

@@ -287,6 +287,7 @@ async fn bootstrap(
 fn next_steps(settings: &Settings, cluster: &client::Cluster) -> String {
     format!(
         "\nFlynn is running at {}. To use it as another user or from another machine:\n  {}\n\
+         Once the dashboard has a public certificate, clients and CI jobs need no pin (-p).\n\
          Try, as root:\n  flynn create hello\n  flynn -a hello deploy --image nginx:1.27\n  flynn-host doctor\n",
         settings.domain,
         cluster.line(),

@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use kit_clock::{Clock as _, SystemClock};
 use kit_tls::{Authority, Validity, server_config};
+use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 pub(crate) const DOMAIN: &str = "flynn.test";
@@ -26,8 +28,24 @@ pub(crate) struct Cluster {
     pub(crate) address: SocketAddr,
     pub(crate) pin: String,
     pub(crate) ca: String,
+    /// The CA of the dashboard's certificate.
+    pub(crate) public_ca: String,
     pub(crate) job: Mutex<Job>,
     tls: Arc<ServerConfig>,
+}
+
+/// Selects the certificate as a router does.
+#[derive(Debug)]
+struct Certificates {
+    cluster: Arc<CertifiedKey>,
+    dashboard: Arc<CertifiedKey>,
+}
+
+impl ResolvesServerCert for Certificates {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let is_dashboard = hello.server_name()?.starts_with("dashboard.");
+        Some(Arc::clone(if is_dashboard { &self.dashboard } else { &self.cluster }))
+    }
 }
 
 impl Cluster {
@@ -35,13 +53,19 @@ impl Cluster {
         let validity = Validity::starting(SystemClock::start().wall(), Duration::from_secs(86_400));
         let authority = Authority::generate("test cluster", validity).unwrap();
         let identity = authority.issue(&[&format!("*.{DOMAIN}")], validity).unwrap();
+        let public = Authority::generate("public", validity).unwrap();
+        let dashboard = public.issue(&[&format!("dashboard.{DOMAIN}")], validity).unwrap();
+        let mut tls = ServerConfig::clone(&server_config(&identity).unwrap());
+        let (cluster, dashboard) = (identity.certified_key(), dashboard.certified_key());
+        tls.cert_resolver = Arc::new(Certificates { cluster, dashboard });
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let cluster = Arc::new(Self {
             address: listener.local_addr().unwrap(),
             pin: identity.pin().to_string(),
             ca: authority.cert_pem().to_owned(),
+            public_ca: public.cert_pem().to_owned(),
             job: Mutex::default(),
-            tls: server_config(&identity).unwrap(),
+            tls: Arc::new(tls),
         });
         let server = cluster.clone();
         std::thread::spawn(move || {

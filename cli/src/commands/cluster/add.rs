@@ -31,7 +31,7 @@ pub struct Args {
     /// Docker push URL of older versions; only stored in the config file
     #[arg(long)]
     docker_push_url: Option<String>,
-    /// Base64-encoded SHA-256 of the cluster's TLS certificate
+    /// Base64-encoded SHA-256 of the cluster's TLS certificate, if the dashboard has no public one
     #[arg(short = 'p', long)]
     tls_pin: Option<String>,
     /// Local name for the cluster

@@ -7,7 +7,7 @@ use crate::rc::{Cluster, Rc};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Options {
-    /// Base64-encoded SHA-256 of the cluster's TLS certificate, if it is self-signed (default: $FLYNN_TLS_PIN)
+    /// Base64-encoded SHA-256 of the cluster's TLS certificate, if the dashboard has no public one (default: $FLYNN_TLS_PIN)
     #[arg(short = 'p', long, value_name = "tlspin")]
     tls_pin: Option<String>,
     /// Local name for a new cluster (default: "default" for the first one, otherwise its domain)

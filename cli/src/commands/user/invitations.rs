@@ -4,7 +4,7 @@ use controller_api::{Invitation, IssuedInvitation, NewInvitation, Role};
 use kit_terminal::Table;
 
 use crate::commands::account::{self, link, role_on, time};
-use crate::connection::Controller;
+use crate::connection::{Controller, works_without_pin};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -35,7 +35,7 @@ pub(super) async fn invite(
             .hint("add --team TEAM or --app APP"));
     }
     let new = NewInvitation { email, team, app, role, expires_in: expires };
-    print_link(&controller.create_invitation(&new).await?, context)
+    print_link(&controller.create_invitation(&new).await?, context).await
 }
 
 pub(super) async fn reset(
@@ -43,18 +43,21 @@ pub(super) async fn reset(
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    print_link(&controller.reset_user(email).await?, context)
+    print_link(&controller.reset_user(email).await?, context).await
 }
 
-fn print_link(issued: &IssuedInvitation, context: &mut Context<'_>) -> Result<()> {
+async fn print_link(issued: &IssuedInvitation, context: &mut Context<'_>) -> Result<()> {
     let Invitation { email, expires_at, .. } = &issued.invitation;
     context.stderr(format!(
         "Send this link to {email} ({}). It works once, until {}, in a browser or with: flynn login 'LINK'",
         purpose(&issued.invitation),
         time(*expires_at)
     ))?;
-    let link = link::format(&context.target()?.cluster, issued);
-    context.stdout(link)
+    let mut cluster = context.target()?.cluster;
+    if !cluster.tls_pin.is_empty() && works_without_pin(&cluster).await {
+        cluster.tls_pin.clear();
+    }
+    context.stdout(link::format(&cluster, issued))
 }
 
 pub(super) fn purpose(invitation: &Invitation) -> String {

@@ -2,13 +2,13 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, Uri};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-use super::connect::{Connector, Dial, Resolve};
+use super::connect::{Connector, Dial, FallbackName, Resolve};
 use super::error::ClientError;
 use super::{Client, Inner, Proxy, basic};
 
@@ -33,6 +33,7 @@ pub struct ClientBuilder {
     key: Option<String>,
     headers: Vec<(HeaderName, HeaderValue)>,
     tls: Option<Arc<rustls::ClientConfig>>,
+    fallback: Option<FallbackName>,
     resolver: Option<Arc<dyn Resolve>>,
     unix: Option<PathBuf>,
     proxy: Proxy,
@@ -50,6 +51,7 @@ impl ClientBuilder {
             key: None,
             headers: Vec::new(),
             tls: None,
+            fallback: None,
             resolver: None,
             unix: None,
             proxy: Proxy::default(),
@@ -80,6 +82,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn tls(self, config: Arc<rustls::ClientConfig>) -> Self {
         Self { tls: Some(config), ..self }
+    }
+
+    /// If the certificate of `host` is refused, connects to it again with `name` as the TLS server name, and verifies
+    /// the certificate for that name. Requests still name `host`. Both names must have the same owner.
+    #[must_use]
+    pub fn fallback_server_name(self, host: &str, name: &str) -> Self {
+        let (host, name, is_used) = (host.to_owned(), name.to_owned(), AtomicBool::new(false));
+        Self { fallback: Some(FallbackName { host, name, is_used }), ..self }
     }
 
     /// Uses this resolver before the system's.
@@ -147,7 +157,7 @@ impl ClientBuilder {
             .timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
             .pool_max_idle_per_host(MAX_IDLE)
-            .build(Connector::new(dial, self.tls, self.connect_timeout));
+            .build(Connector::new(dial, self.tls, self.fallback, self.connect_timeout));
         let authorization = self.key.as_deref().map(basic).transpose()?;
         Ok(Client {
             inner: Arc::new(Inner {

@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -41,11 +42,21 @@ pub(super) enum Dial {
     Tcp { resolver: Option<Arc<dyn Resolve>>, proxy: Arc<Proxy> },
 }
 
+/// Another TLS server name of a host, for when the certificate of its own name is refused.
+#[derive(Debug)]
+pub(super) struct FallbackName {
+    pub(super) host: String,
+    pub(super) name: String,
+    /// Whether it has worked, so that later connections need only one handshake.
+    pub(super) is_used: AtomicBool,
+}
+
 /// Opens connections for the pool.
 #[derive(Clone, Debug)]
 pub(super) struct Connector {
     dial: Arc<Dial>,
     tls: Option<Arc<rustls::ClientConfig>>,
+    fallback: Option<Arc<FallbackName>>,
     /// Time limit for a TCP connection to one address, or for a connection to a unix socket.
     timeout: Duration,
 }
@@ -57,14 +68,34 @@ impl Connector {
     pub(super) fn new(
         dial: Dial,
         tls: Option<Arc<rustls::ClientConfig>>,
+        fallback: Option<FallbackName>,
         timeout: Duration,
     ) -> Self {
-        Self { dial: Arc::new(dial), tls, timeout }
+        Self { dial: Arc::new(dial), tls, fallback: fallback.map(Arc::new), timeout }
     }
 
     async fn connect(self, url: Uri) -> io::Result<Socket> {
+        let (host, _) = host_and_port(&url);
+        let Some(fallback) = self.fallback.as_ref().filter(|fallback| fallback.host == host) else {
+            return self.open(&url, host).await;
+        };
+        if fallback.is_used.load(Ordering::Relaxed) {
+            return self.open(&url, &fallback.name).await;
+        }
+        let refusal = match self.open(&url, host).await {
+            Err(error) if is_invalid_certificate(&error) => error,
+            result => return result,
+        };
+        // The first error is about the name that the user knows.
+        let socket = self.open(&url, &fallback.name).await.map_err(|_| refusal)?;
+        fallback.is_used.store(true, Ordering::Relaxed);
+        Ok(socket)
+    }
+
+    /// Connects to the URL's server. With https, it must have a certificate for `server_name`.
+    async fn open(&self, url: &Uri, server_name: &str) -> io::Result<Socket> {
         let is_tls = url.scheme_str() == Some("https");
-        let (host, port) = host_and_port(&url);
+        let (host, port) = host_and_port(url);
         let mut is_proxied = false;
         let stream: Box<dyn Io> = match &*self.dial {
             #[cfg(not(unix))]
@@ -76,14 +107,14 @@ impl Connector {
             Dial::Unix(path) => {
                 Box::new(within(self.timeout, "connect", UnixStream::connect(path)).await?)
             }
-            Dial::Tcp { resolver, proxy } => match proxy.server_for(&url) {
+            Dial::Tcp { resolver, proxy } => match proxy.server_for(url) {
                 None => {
                     let addrs = resolve(resolver.as_deref(), host, port, self.timeout).await?;
                     Box::new(dial_first(host, &addrs, self.timeout).await?)
                 }
                 Some(Ok(server)) => {
                     is_proxied = true;
-                    Box::new(self.connect_to_proxy(server, &url, is_tls).await?)
+                    Box::new(self.connect_to_proxy(server, url, is_tls).await?)
                 }
                 Some(Err(message)) => {
                     return Err(io::Error::new(io::ErrorKind::InvalidInput, message.clone()));
@@ -91,7 +122,7 @@ impl Connector {
             },
         };
         if is_tls {
-            return self.handshake(host, stream).await;
+            return self.handshake(server_name, stream).await;
         }
         Ok(Socket { is_proxied, ..Socket::new(stream) })
     }
@@ -141,6 +172,11 @@ impl tower_service::Service<Uri> for Connector {
     fn call(&mut self, url: Uri) -> Self::Future {
         Box::pin(self.clone().connect(url))
     }
+}
+
+fn is_invalid_certificate(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<rustls::Error>());
+    matches!(cause, Some(rustls::Error::InvalidCertificate(_)))
 }
 
 /// A URL's host without brackets, and its port or the default of its scheme.

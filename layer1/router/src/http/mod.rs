@@ -9,6 +9,7 @@ mod gateway_error;
 mod hold;
 mod prefix;
 mod redirect;
+mod registry_alias;
 mod reply;
 mod request;
 mod request_body;
@@ -78,7 +79,11 @@ async fn respond(
     if let Some(response) = access::challenge(&request, root) {
         return response;
     }
-    let found = tables.find_with_restrictions(worker.index, (port, host, request.uri().path()));
+    let found = {
+        let alias = registry_alias::host(tables, port, &request);
+        let host = alias.as_deref().unwrap_or(host);
+        tables.find_with_restrictions(worker.index, (port, host, request.uri().path()))
+    };
     let Some((target, restrictions)) = found else {
         return reply::not_found(&info, host);
     };

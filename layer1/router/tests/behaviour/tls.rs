@@ -212,3 +212,40 @@ async fn http2_requests_become_http1_for_the_backend() {
         assert_eq!(head.header("x-forwarded-port").unwrap(), port.to_string());
     }
 }
+
+#[tokio::test]
+async fn docker_reaches_the_registry_with_the_dashboards_certificate() {
+    let public = pair(&["dashboard.x"]);
+    let router = Router::start().await;
+    let mut backends = Vec::new();
+    for service in ["flynn-dashboard", "registry", "web"] {
+        let backend = Backend::named(service).await;
+        router.sources.set_addrs(service, &[backend.addr]);
+        backends.push(backend);
+    }
+    let routes = [
+        with(&public, http_route(1, "dashboard.x", "flynn-dashboard")),
+        http_route(2, "images.x", "registry"),
+        http_route(3, "dashboard.app", "web"),
+        http_route(4, "images.app", "registry"),
+        http_route(5, "dashboard.taken", "flynn-dashboard"),
+        http_route(6, "images.taken", "web"),
+    ];
+    router.serve(&routes).await;
+    router.backends(3).await;
+    let mut connection = connect(router.https(), "dashboard.x", &public.0).await.unwrap();
+    for (host, path, headers, service) in [
+        ("dashboard.x", "/v2/", "", "registry"),
+        ("dashboard.x:8443", "/v2/shop/manifests/3", "Accept: application/json\r\n", "registry"),
+        // The client flynn sends another host than its TLS server name.
+        ("images.x", "/layer/1", "", "registry"),
+        ("dashboard.x", "/v2x", "", "flynn-dashboard"),
+        ("dashboard.x", "/v2/shop/blobs/1", "Accept: text/html,*/*\r\n", "flynn-dashboard"),
+        ("dashboard.x", "/v2/shop/blobs/1", "Sec-Fetch-Site: none\r\n", "flynn-dashboard"),
+        ("dashboard.app", "/v2/", "", "web"),
+        ("dashboard.taken", "/v2/", "", "flynn-dashboard"),
+    ] {
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n");
+        assert_eq!(connection.ask(&request).await.text(), service, "{request}");
+    }
+}

@@ -1,14 +1,17 @@
 //! `flynn route add` waits for a certificate from a test CA, which validates the domain through the router. A client
-//! that trusts the CA then gets the app's page.
+//! that trusts the CA then gets the app's page. A trusted certificate of the dashboard replaces the TLS pin.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use acme::test_server::TestAuthority;
 use anyhow::ensure;
-use cluster_tests::{Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Platform, on_platform, until};
+use kit_clock::{Clock as _, SystemClock};
 use kit_http::{Client, Request, Resolve, Resolved};
 use kit_tasks::Tasks;
+use kit_tls::{Authority, Validity};
 use serde_json::json;
 
 const APP: &str = "certified";
@@ -57,6 +60,74 @@ async fn certified_page(
     let listed = platform.flynn(&["-a", APP, "route"])?;
     ensure!(listed.contains("https:shop.test") && listed.contains("until "), "{listed}");
     Ok(())
+}
+
+#[test]
+fn clients_need_no_pin_once_the_dashboard_has_a_certificate() {
+    on_platform("certific2", async |platform| {
+        let dashboard = format!("dashboard.{DOMAIN}");
+        let validity = Validity::starting(SystemClock::start().wall(), Duration::from_secs(86_400));
+        let authority = Authority::generate("public", validity)?;
+        let identity = authority.issue(&[&dashboard], validity)?;
+        let write = |name: &str, pem: &str| {
+            let path = platform.home().join(name);
+            std::fs::write(&path, pem).map(|()| path.display().to_string())
+        };
+        let roots = write("roots.pem", authority.cert_pem())?;
+        let (cert, key) =
+            (write("cert.pem", identity.chain_pem())?, write("key.pem", identity.key_pem())?);
+        let token = platform.key()?;
+        let succeeds_without_pin = |args: &[&str]| {
+            let mut command = platform.flynn_command(args)?;
+            command
+                .env("SSL_CERT_FILE", &roots)
+                .env("FLYNN_DOMAIN", DOMAIN)
+                .env("FLYNN_TOKEN", &token);
+            anyhow::Ok(command.output()?.status.success())
+        };
+        let invite = |email: &str| {
+            let mut command = platform.flynn_command(&[
+                "user",
+                "invite",
+                email,
+                "--team=default",
+                "--role=admin",
+            ])?;
+            let link = String::from_utf8(command.env("SSL_CERT_FILE", &roots).output()?.stdout)?;
+            ensure!(link.contains("/invite#"), "{link}");
+            anyhow::Ok(link)
+        };
+        ensure!(invite("first@example.test")?.contains("&pin="));
+
+        platform.flynn(&[
+            "-a",
+            "dashboard",
+            "route",
+            "update",
+            &dashboard,
+            "-c",
+            &cert,
+            "-k",
+            &key,
+        ])?;
+        until("a client needs no pin", async || succeeds_without_pin(&["apps"]).unwrap_or(false))
+            .await?;
+        ensure!(succeeds_without_pin(&["-a", "controller", "pg", "psql", "--", "-c", "SELECT 1"])?);
+        ensure!(!invite("second@example.test")?.contains("&pin="));
+        let mut curl = platform.node.host.command("curl");
+        curl.args([
+            "-si",
+            "--noproxy",
+            "*",
+            "--cacert",
+            &roots,
+            &format!("https://{dashboard}/v2/"),
+        ]);
+        let response = String::from_utf8(curl.output()?.stdout)?;
+        ensure!(response.contains("Basic realm=\"Flynn\""), "{response}");
+        // This client has the pin.
+        platform.flynn(&["apps"]).map(drop)
+    });
 }
 
 /// Resolves every name to one address.
