@@ -10,6 +10,8 @@ use crate::error::{Error, Result};
 use crate::rc::Cluster;
 use crate::target::Target;
 
+const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
+
 /// Manage which CI jobs may deploy the app without a stored token
 ///
 /// A job that matches a rule logs in with flynn login --oidc-app.
@@ -96,6 +98,14 @@ async fn add(rule: Rule, cluster: &Cluster, app: &str, context: &mut Context<'_>
         "Added the trust rule {} for the audience {}.",
         rule.name, rule.audience
     ))?;
+    let repository = rule.subject.strip_prefix("repo:").and_then(|rest| rest.split(':').next());
+    if rule.issuer.starts_with(GITHUB_ISSUER) && repository.is_some_and(|name| !name.contains('@'))
+    {
+        context.stderr(
+            "warning: this subject does not match a repository that was created or renamed since 15 July 2026\n\
+             hint: for those, use repo:OWNER@OWNER_ID/NAME@ID:…; a refused login prints the job's subject",
+        )?;
+    }
     context.stderr(format!("In the job, run: flynn login --oidc-app {app} DOMAIN"))
 }
 

@@ -93,6 +93,19 @@ async fn single_sign_on_is_configured_required_and_used() {
 }
 
 #[tokio::test]
+async fn a_github_subject_without_ids_gets_a_warning() {
+    let demo = Demo::start().await;
+    for (name, subject, warns) in [
+        ("names", "repo:acme/shop:ref:refs/heads/a@b", true),
+        ("ids", "repo:acme@1/shop@2:*", false),
+    ] {
+        let issuer = "https://token.actions.githubusercontent.com";
+        let add = format!("-a demo trust add {name} --issuer {issuer} --subject {subject}");
+        assert_eq!(demo.succeeds(&add).await.err.contains("OWNER@OWNER_ID"), warns, "{subject}");
+    }
+}
+
+#[tokio::test]
 async fn a_ci_job_logs_in_with_its_own_token() {
     const LOGIN: &str = "login --oidc-app demo";
     let (demo, provider) = start().await;

@@ -33,4 +33,18 @@ mod tests {
         assert!(!claim_matches("repo:acme/shop:*", "repo:acme/shop2:ref:refs/heads/main"));
         assert!(!claim_matches("main", "main2"));
     }
+
+    /// Otherwise, whoever registers the name of a deleted repository would match its rules.
+    #[test]
+    fn githubs_ids_are_part_of_the_repository() {
+        let subject = "repo:acme@1/shop@23:ref:refs/heads/main";
+        assert!(is_subject_pattern("repo:acme@1/shop@23:*"));
+        assert!(claim_matches("repo:acme@1/shop@23:*", subject));
+        for pattern in ["repo:acme/shop:*", "repo:acme@1/shop@2:*", "repo:acme@9/shop@23:*"] {
+            assert!(!claim_matches(pattern, subject), "{pattern}");
+        }
+        for pattern in ["repo:acme@*", "repo:acme@1/shop@2*", "repo:acme@*/shop@*:ref:main"] {
+            assert!(!is_subject_pattern(pattern), "{pattern}");
+        }
+    }
 }
