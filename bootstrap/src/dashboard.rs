@@ -7,11 +7,11 @@ use controller_api::{
 use host_api::{DASHBOARD_SERVICE, ResourceKind};
 
 use crate::platform::{COMPONENT, ONE_OR_TWO, below_domain, process};
+use crate::reservations::SMALL;
 use crate::steps::{Action, AppSpec, RouteSpec, Step, app, args, http_port, https_port, tcp};
 use crate::values::Value;
 
 const SUBDOMAIN: &str = "dashboard.";
-const MEMORY_REQUEST: i64 = 32 << 20;
 const MEMORY_LIMIT: i64 = 512 << 20;
 
 pub(crate) fn steps() -> Vec<Step> {
@@ -38,7 +38,7 @@ fn dashboard() -> AppSpec {
     let check = Some(HealthCheck { kind, path, ..HealthCheck::default() });
     let service = Some(Service { name: DASHBOARD_SERVICE.to_owned(), create: true, check });
     let mut resources = Resources::default();
-    resources.set(ResourceKind::Memory, Some(MEMORY_REQUEST), Some(MEMORY_LIMIT));
+    resources.set(ResourceKind::Memory, Some(SMALL), Some(MEMORY_LIMIT));
     let web = ProcessType {
         args: args(&[COMPONENT, "dashboard"]),
         ports: vec![Port { service, ..tcp(80) }],

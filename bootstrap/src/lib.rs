@@ -19,6 +19,7 @@ mod options;
 mod output;
 mod platform;
 mod record;
+mod reservations;
 mod steps;
 mod store;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use controller_api::{
 use host_api::ResourceKind;
 
 use crate::defaults::with_proxy;
+use crate::reservations::{MEDIUM, POSTGRES, SMALL, with_request};
 use crate::steps::{
     Action, AppSpec, CertificateSpec, Count, Encoding, ProcessSpec, RandomSpec, ResourceSpec,
     RouteSpec, Step, WaitSpec, WaitTarget, app, args, critical, data_volume, http_port, https_port,
@@ -37,14 +38,12 @@ const GIT_SCRATCH: i64 = 16 << 30;
 /// Scratch space for images while they are pushed and converted.
 const IMAGE_SCRATCH: i64 = 24 << 30;
 /// Two layers are converted at a time, and each conversion keeps its file list in memory.
-const IMAGE_NEEDS: i64 = 128 << 20;
 const IMAGE_LIMIT: i64 = 2 << 30;
 /// Scratch space for a dump while the provider restores it.
 const DUMP_SCRATCH: i64 = 16 << 30;
 const ROUTER_FILES: i64 = 65_536;
 /// Three tolerate the loss of any one of them.
 const ONE_OR_THREE: Count = Count::Jobs { singleton: 1, cluster: 3 };
-const DATABASE_NEEDS: i64 = 256 << 20;
 const DATABASE_LIMIT: i64 = 4 << 30;
 /// Five minutes, in nanoseconds.
 const DATABASE_STOP: i64 = 300 * 1_000_000_000;
@@ -195,7 +194,8 @@ fn certificate() -> CertificateSpec {
 }
 
 pub(crate) fn process(name: &'static str, count: Count, process: ProcessType) -> ProcessSpec {
-    let process = ProcessType { resurrect: true, ..process };
+    let resources = with_request(process.resources.clone(), SMALL);
+    let process = ProcessType { resurrect: true, resources, ..process };
     ProcessSpec { name, count, env: Vec::new(), process }
 }
 
@@ -221,11 +221,11 @@ fn database_of_its_own() -> Vec<ResourceSpec> {
     vec![ResourceSpec { name: "postgres", url: POSTGRES_PROVIDER }]
 }
 
-/// A database server on `port`, with a data volume and without a command.
-pub(crate) fn database_server(port: u16) -> ProcessType {
+/// A database server on `port` that reserves `request` bytes, with a data volume and without a command.
+pub(crate) fn database_server(port: u16, request: i64) -> ProcessType {
     // The server sizes its buffers by the limit, or by half of the host's memory where that is less.
     let mut resources = Resources::default();
-    resources.set(ResourceKind::Memory, Some(DATABASE_NEEDS), Some(DATABASE_LIMIT));
+    resources.set(ResourceKind::Memory, Some(request), Some(DATABASE_LIMIT));
     ProcessType {
         ports: vec![tcp(port)],
         resources,
@@ -258,7 +258,7 @@ fn postgres() -> AppSpec {
                 ProcessType {
                     args: args(&[CORE, "postgres"]),
                     service: "postgres".to_owned(),
-                    ..database_server(5432)
+                    ..database_server(5432, POSTGRES)
                 },
             ),
             process("web", ONE_OR_TWO, api),
@@ -282,6 +282,8 @@ fn postgres_backup() -> AppSpec {
 }
 
 fn controller_app() -> AppSpec {
+    let resources = with_request(Resources::default(), MEDIUM);
+    let web = ProcessType { resources, ..component("controller", "controller") };
     AppSpec {
         meta: critical(),
         strategy: Strategy::OneByOne,
@@ -302,7 +304,7 @@ fn controller_app() -> AppSpec {
         processes: vec![
             ProcessSpec {
                 env: vec![(controller_api::READS_ENCRYPTED_SECRETS, Value::text("true"))],
-                ..process("web", ONE_OR_TWO, component("controller", "controller"))
+                ..process("web", ONE_OR_TWO, web)
             },
             process("worker", ONE_OR_TWO, component("worker", "controller-worker")),
         ],
@@ -333,7 +335,7 @@ fn scheduler_app() -> AppSpec {
 
 fn router() -> AppSpec {
     // Two for each connection of a client: the router derives its limits from this.
-    let mut resources = Resources::default();
+    let mut resources = with_request(Resources::default(), MEDIUM);
     resources.set(ResourceKind::MaxFd, Some(ROUTER_FILES), Some(ROUTER_FILES));
     AppSpec {
         strategy: Strategy::OneByOne,
@@ -419,7 +421,7 @@ fn registry() -> AppSpec {
     // Uploads are stored on its disk and must resume there, so there is only one job.
     let mut resources = Resources::default();
     resources.set(ResourceKind::TempDisk, Some(IMAGE_SCRATCH), Some(IMAGE_SCRATCH));
-    resources.set(ResourceKind::Memory, Some(IMAGE_NEEDS), Some(IMAGE_LIMIT));
+    resources.set(ResourceKind::Memory, Some(SMALL), Some(IMAGE_LIMIT));
     let web = ProcessType { resources, ..component("registry", "registry") };
     AppSpec {
         strategy: Strategy::OneByOne,

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{Port, ProcessType, Strategy, VolumeReq};
+use controller_api::{Port, ProcessType, Resources, Strategy, VolumeReq};
 
 use crate::backup::{RESTORE, RESTORE_RESOURCES};
+use crate::reservations::{SMALL, with_request};
 use crate::values::Value;
 
 #[derive(Clone, Debug)]
@@ -338,7 +339,14 @@ pub(crate) fn app(name: &'static str, image: &'static str) -> AppSpec {
 
 /// A process that uses the host's network and is restarted by the host.
 pub(crate) fn host_process() -> ProcessType {
-    ProcessType { omni: true, host_network: true, resurrect: true, ..ProcessType::default() }
+    let resources = with_request(Resources::default(), SMALL);
+    ProcessType {
+        omni: true,
+        host_network: true,
+        resurrect: true,
+        resources,
+        ..ProcessType::default()
+    }
 }
 
 pub(crate) fn critical() -> BTreeMap<String, String> {

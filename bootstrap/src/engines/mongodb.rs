@@ -6,6 +6,7 @@ use host_api::ResourceKind;
 use super::{provider, with_servers};
 use crate::defaults::with_proxy;
 use crate::platform::{CORE, database_server, made, random};
+use crate::reservations::MONGODB;
 use crate::steps::{Action, Encoding, Step, args};
 use crate::values::Value;
 
@@ -24,7 +25,7 @@ pub(super) fn steps() -> Vec<Step> {
         ("MONGODB_MIRROR", Value::Env("MONGODB_MIRROR")),
     ]);
     let mut servers =
-        ProcessType { args: args(&[CORE, "mongodb", "server"]), ..database_server(27017) };
+        ProcessType { args: args(&[CORE, "mongodb", "server"]), ..database_server(27017, MONGODB) };
     servers.resources.set(ResourceKind::MaxFd, Some(FILES), Some(FILES));
     servers.resources.set(ResourceKind::MaxProcs, Some(THREADS), Some(THREADS));
     vec![

@@ -4,6 +4,7 @@ use controller_api::ProcessType;
 
 use super::{provider, with_servers};
 use crate::platform::{CORE, database_server, made, random};
+use crate::reservations::MARIADB;
 use crate::steps::{Action, Encoding, Step, args};
 use crate::values::Value;
 
@@ -15,7 +16,8 @@ pub(super) fn steps() -> Vec<Step> {
         ("MYSQL_USER", Value::text("flynn")),
         ("MYSQL_PWD", made("mariadb-password", "Data")),
     ];
-    let servers = ProcessType { args: args(&[CORE, "mysql", "server"]), ..database_server(3306) };
+    let servers =
+        ProcessType { args: args(&[CORE, "mysql", "server"]), ..database_server(3306, MARIADB) };
     vec![
         random("mariadb-password", 16, Encoding::Hex, "MARIADB_PASSWORD"),
         Step { id: "mariadb", action: Action::DeployApp(Box::new(with_servers(app, servers))) },

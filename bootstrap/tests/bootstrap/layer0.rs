@@ -70,7 +70,7 @@ async fn single_host_starts_discoverd_and_overlay() {
             "resources": {
                 "cpu": { "request": 1000, "limit": 1000 },
                 "max_fd": { "request": 10000, "limit": 10000 },
-                "memory": { "request": 1_073_741_824, "limit": 1_073_741_824 },
+                "memory": { "request": 16_777_216, "limit": 1_073_741_824 },
                 "temp_disk": { "request": 104_857_600, "limit": 104_857_600 },
             },
             "partition": "system",

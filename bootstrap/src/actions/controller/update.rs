@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use controller_api::{
     AppUpdate, Client, Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType,
-    ProcessType, Release, Strategy,
+    ProcessType, Release, Strategy, with_defaults,
 };
 use host_api::HostClient;
 use kit_ids::ReleaseId;
@@ -18,6 +18,7 @@ use super::baseline::{Baseline, depends_on_version};
 use super::{client, create_artifact, engines, formation, in_place, keys, wait_for_jobs};
 use crate::cluster::Host;
 use crate::engine::UpdateMode;
+use crate::reservations::merge;
 use crate::steps::{Action, AppSpec};
 use crate::values::resolve_env;
 
@@ -270,9 +271,11 @@ fn change_processes(
         }
         let mut next = wanted.clone();
         if let (Some(current), Some(planned)) = (processes.get(name), planned) {
-            if planned.resources == wanted.resources {
-                next.resources = current.resources.clone();
-            }
+            next.resources = if planned.resources == wanted.resources {
+                current.resources.clone()
+            } else {
+                with_defaults(merge(&planned.resources, &current.resources, &wanted.resources))
+            };
             if planned.mounts == wanted.mounts {
                 next.mounts.clone_from(&current.mounts);
             }
@@ -401,5 +404,21 @@ mod tests {
         let want =
             [("web", process("new", 5)), ("more", process("new", 1)), ("own", process("own", 1))];
         assert_eq!(processes, of(&want));
+    }
+
+    #[test]
+    fn operator_limits_survive_a_new_reservation() {
+        let web = |request: i64, limit: i64| {
+            let mut resources = Resources::default();
+            resources.set(ResourceKind::Memory, Some(request << 20), Some(limit << 20));
+            let resources = with_defaults(resources);
+            BTreeMap::from([(
+                "web".to_owned(),
+                ProcessType { resources, ..ProcessType::default() },
+            )])
+        };
+        let mut processes = web(2048, 2048);
+        change_processes(&mut processes, &web(1024, 1024), &web(16, 1024));
+        assert_eq!(processes, web(16, 2048));
     }
 }

@@ -14,6 +14,7 @@ use kit_ids::HostId;
 use super::super::controller::baseline::Baseline;
 use super::{ActionError, Context, call};
 use crate::backup::{OldApp, OldPlatform, RestoreProblems};
+use crate::reservations::merge;
 use crate::steps::{Action, Count, ProcessSpec};
 
 /// The servers of an engine on at least as many hosts.
@@ -132,10 +133,7 @@ impl<'a> Settings<'a> {
         let mut changed = process.clone();
         let Some(old) = self.old.release.processes.get(name) else { return changed };
         let planned = self.baseline.get(name).cloned().unwrap_or_default();
-        let defaults = with_defaults(planned.resources);
-        let limits =
-            old.resources.0.iter().filter(|(kind, old)| defaults.0.get(*kind) != Some(old));
-        changed.resources.0.extend(limits.map(|(kind, old)| (kind.clone(), *old)));
+        changed.resources = merge(&planned.resources, &old.resources, &process.resources);
         let env = old.env.iter().filter(|(key, old)| planned.env.get(*key) != Some(old));
         changed.env.extend(env.map(|(key, old)| (key.clone(), old.clone())));
         changed

@@ -17,7 +17,7 @@ pub struct Reservation {
 /// A job is refused because too little memory is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "not enough memory: the job reserves {}, {} are free; scale something down (`flynn -a APP scale TYPE=0`) \
+    "not enough memory: the job reserves {}, {} are unreserved; scale something down (`flynn -a APP scale TYPE=0`) \
      or add a host (`flynn-host admit`)",
     .requested.rounded(),
     .available.rounded()
@@ -121,7 +121,9 @@ mod tests {
         assert_eq!((refused.requested, refused.available), (Bytes::mib(150), Bytes::mib(100)));
         assert_eq!(refused.generation, 1);
         let text = refused.to_string();
-        assert!(text.starts_with("not enough memory: the job reserves 150MB, 100MB are free; "));
+        assert!(
+            text.starts_with("not enough memory: the job reserves 150MB, 100MB are unreserved; ")
+        );
         ledger.release(&job(1));
         ledger.reserve(&job(2), amount(400 << 20, 100)).unwrap();
         assert_eq!(ledger.generation(), 3);

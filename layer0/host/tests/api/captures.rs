@@ -132,7 +132,7 @@ async fn a_host_without_capacity_refuses_jobs_with_the_figures() {
         })
         .await;
     let job = JOB.replacen('{', r#"{"resources":{"memory":{"request":101}},"#, 1);
-    let want = r#"{"code":"conflict","message":"not enough memory: the job reserves 101B, 100B are free; scale something down (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)","detail":{"resource":"memory","requested":101,"available":100,"generation":0},"retry":false}"#;
+    let want = r#"{"code":"conflict","message":"not enough memory: the job reserves 101B, 100B are unreserved; scale something down (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)","detail":{"resource":"memory","requested":101,"available":100,"generation":0},"retry":false}"#;
     assert_eq!(host.ask("PUT", "/host/jobs/host1-j", &job).await, (409, want.to_owned()));
     host.stop().await;
 }

@@ -243,7 +243,7 @@ impl fmt::Display for UnplacedReason {
             }
             Self::NoRoom { memory, roomiest, free } => write!(
                 f,
-                "no host has {} of free memory: {roomiest} has the most, {}; scale something down \
+                "no host has {} of unreserved memory: {roomiest} has the most, {}; scale something down \
                  (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)",
                 memory.rounded(),
                 free.rounded()

@@ -77,7 +77,7 @@ async fn waiting_jobs_show_their_reason_until_they_are_placed() {
     cluster.world().wanted = 3;
     cluster.run(&mut scheduler, 3).await;
     let reasons = cluster.world().reasons();
-    assert!(reasons[0].starts_with("no host has 96MB of free memory"), "{reasons:?}");
+    assert!(reasons[0].starts_with("no host has 96MB of unreserved memory"), "{reasons:?}");
     cluster.world().wanted = 2;
     cluster.run(&mut scheduler, 3).await;
     let world = cluster.world();

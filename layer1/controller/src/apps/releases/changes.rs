@@ -150,7 +150,11 @@ pub(crate) async fn limits(
         if limit < 1 {
             return Err(Error::field(kind.as_str(), "must be greater than 0"));
         }
-        resources.set(kind, Some(limit), Some(limit));
+        // A memory request below the limit is a reservation, which a new limit does not change.
+        let old = resources.get(kind);
+        let is_reserved = kind == host_api::ResourceKind::Memory && old.request < old.limit;
+        let request = old.request.filter(|_| is_reserved).map_or(limit, |it| it.min(limit));
+        resources.set(kind, Some(request), Some(limit));
     }
     deploy(change, edit, &caller, &author, warnings).await
 }

@@ -60,7 +60,7 @@ fn unplaced_jobs_have_a_reason() {
         summary(&world.plan()),
         [
             "start web on a: below the desired count",
-            "1 web unplaced: no host has 100MB of free memory: a has the most, 50MB; scale something down \
+            "1 web unplaced: no host has 100MB of unreserved memory: a has the most, 50MB; scale something down \
              (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)",
         ]
     );
@@ -396,7 +396,7 @@ fn a_single_job_is_placed_on_the_least_loaded_host() {
     let why = choose(&offers, &wanted(300)).unwrap_err().to_string();
     assert_eq!(
         why,
-        "no host has 300MB of free memory: busy has the most, 200MB; scale something down \
+        "no host has 300MB of unreserved memory: busy has the most, 200MB; scale something down \
          (`flynn -a APP scale TYPE=0`) or add a host (`flynn-host admit`)"
     );
     let ssd = [("disk".to_owned(), "ssd".to_owned())].into();

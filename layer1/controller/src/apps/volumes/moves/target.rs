@@ -45,7 +45,7 @@ pub(crate) fn objection(
     let free = memory.total.saturating_sub(memory.reserved);
     (needed > free).then(|| {
         let (free, needed) = (Bytes(free).rounded(), Bytes(needed).rounded());
-        format!("has {free} of free memory, and the jobs need {needed}")
+        format!("has {free} of unreserved memory, and the jobs reserve {needed}")
     })
 }
 
