@@ -94,7 +94,8 @@ check_network() {
 check_memory() {
   local memory
   memory=$(awk '/^MemTotal/ {print int($2 / 1024)}' /proc/meminfo)
-  [ "$memory" -ge 1900 ] || fail "this machine has $memory MB of memory; 2 GB are required"
+  # The firmware, the kernel and a crash kernel take up to 400 MB of a 2 GB machine.
+  [ "$memory" -ge 1600 ] || fail "this machine reports $memory MB of memory, but 1600 MB are required: use a machine with 2 GB or more"
 }
 
 check_disk() { [ -d "$data_dir/layers" ] || need_space "$data_dir" 3000 --data-dir; }

@@ -207,3 +207,17 @@ fn a_nat_address_is_rejected() {
     let want = "has the address 192.0.2.1: behind NAT, as in most clouds, omit --external-ip";
     machine.refuses(&mut machine.up(&words), want);
 }
+
+#[test]
+fn a_machine_that_is_sold_as_2_gb_has_enough_memory() {
+    let machine = Machine::with_cargo("0");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../script/preflight.sh");
+    let path = format!("{}:/usr/bin:/bin", machine.dir.path().display());
+    for (reported, is_enough) in [(1967, true), (1831, true), (1710, true), (1450, false)] {
+        machine.program("awk", &format!("echo {reported}"));
+        let mut bash = Command::new("bash");
+        bash.args(["-c", ". \"$0\"; check_memory"]).arg(&script).env("PATH", &path);
+        let output = bash.output().unwrap();
+        assert_eq!(output.status.success(), is_enough, "{output:?}");
+    }
+}
