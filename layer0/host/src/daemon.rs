@@ -164,12 +164,13 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     let owner = host.clone();
     tasks.spawn_until_stop("expire jobs", async move { owner.jobs.keep_expiring().await });
     tasks.spawn_until_stop("CPU weights", crate::cpu_weights::keep_adjusting(host.clone()));
+    tasks.spawn_until_stop("memory pressure", crate::memory_pressure::keep_relieving(host.clone()));
     crate::floating_ip::start(&host);
     tracing::info!(url = %host.url, id = %host.config.id, "host is up");
     Ok(Daemon { running: Running { addrs, tasks }, host })
 }
 
-/// Sets how the partitions share processors and disks. Without it, all get the same.
+/// Sets how the partitions share CPUs, disks and memory. Without it, all get the same.
 async fn set_partition_weights(host: &Arc<Host>) {
     let of_task = host.clone();
     let work = move || {
@@ -179,7 +180,7 @@ async fn set_partition_weights(host: &Arc<Host>) {
     match tokio::task::spawn_blocking(work).await.map_err(std::io::Error::other) {
         Ok(Ok(())) => {}
         Ok(Err(error)) | Err(error) => {
-            tracing::warn!(%error, "cannot set the partitions' weights: all get the same share");
+            tracing::warn!(%error, "cannot set the partitions' weights and memory protection");
         }
     }
 }

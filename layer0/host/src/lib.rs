@@ -19,6 +19,7 @@ mod jobs;
 mod join;
 mod logs;
 mod members;
+mod memory_pressure;
 mod name_servers;
 mod network_driver;
 #[cfg(test)]

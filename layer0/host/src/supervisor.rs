@@ -34,7 +34,8 @@ pub trait Launcher: Send + Sync + std::fmt::Debug {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Sets the CPU shares of the partitions below `prefix`, and their weights for disks.
+    /// Sets the CPU shares of the partitions below `prefix`, their weights for disks, and the
+    /// platform's memory protection.
     fn set_weights(&self, _prefix: &str, _shares: &BTreeMap<Partition, u64>) -> io::Result<()> {
         Ok(())
     }
@@ -70,7 +71,9 @@ impl Launcher for ExecLauncher {
         let trees = Cgroups::detect()?;
         shares.iter().try_for_each(|(partition, shares)| {
             trees.ensure_partition(prefix, partition.as_str(), *shares, disk_weight(*partition))
-        })
+        })?;
+        let total = kit_units::Bytes(crate::http::health::memory().total);
+        trees.protect_platform(prefix, host_job::protected_memory(total))
     }
 
     fn sweep(&self, prefix: &str, live: &BTreeSet<JobId>) -> io::Result<usize> {

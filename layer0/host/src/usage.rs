@@ -107,7 +107,7 @@ fn job_usage(host: &Host, active: &ActiveJob) -> Option<JobUsage> {
 
 /// Used memory without the inactive page cache, as in Kubernetes. In cgroup v1, only the `total_` line includes
 /// child cgroups.
-fn working_set(used: u64, stat: &str) -> u64 {
+pub(crate) fn working_set(used: u64, stat: &str) -> u64 {
     let value = |key: &str| {
         stat.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(' ')?.parse::<u64>().ok())
     };

@@ -142,6 +142,9 @@ pub(crate) fn check_status(
         return Ok(());
     }
     if memory::kills() > kills_before {
+        if !memory::has_reached_limit() {
+            return Err(BuildError::HostOutOfMemory { step });
+        }
         return Err(BuildError::OutOfMemory { step, limit: memory::limit() });
     }
     Err(BuildError::Failed { step, status })

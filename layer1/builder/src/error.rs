@@ -64,6 +64,10 @@ pub enum BuildError {
         /// The memory limit in bytes.
         limit: Option<u64>,
     },
+    #[error(
+        "{step} was killed because the host ran out of memory: scale something down, or add memory or a host"
+    )]
+    HostOutOfMemory { step: String },
     #[error("{failure}\nThe build's disk is full ({}): raise the limit with `flynn limit set slugbuilder temp_disk=16GB`", Bytes(*.size).rounded())]
     DiskFull { failure: String, size: u64 },
     #[error("the build timed out after {} s in this step: {step}", .after.as_secs())]

@@ -42,6 +42,9 @@ pub(crate) fn from_error(error: &BuildError, transcript: &Transcript) -> Failure
             let summary = "a process was killed at the build's memory limit";
             exhausted(Kind::BuildOutOfMemory, summary, MORE_MEMORY, *limit)
         }
+        BuildError::HostOutOfMemory { .. } => {
+            of_step(Failure::host_out_of_memory(&error.to_string()))
+        }
         BuildError::DiskFull { size, .. } => {
             let hint = "raise the build's limit of temporary disk space";
             exhausted(Kind::BuildDiskFull, "the build's disk is full", hint, Some(*size))

@@ -7,10 +7,11 @@ const COUNTERS: [&str; 2] =
     ["/sys/fs/cgroup/memory.events", "/sys/fs/cgroup/memory/memory.oom_control"];
 const LIMITS: [&str; 2] =
     ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+const V1_PEAK: &str = "/sys/fs/cgroup/memory/memory.max_usage_in_bytes";
 
 /// How many processes the OOM killer has killed so far.
 pub(crate) fn kills() -> u64 {
-    COUNTERS.iter().find_map(|path| count(&fs::read_to_string(path).ok()?)).unwrap_or(0)
+    COUNTERS.iter().find_map(|path| count(&fs::read_to_string(path).ok()?, "oom_kill")).unwrap_or(0)
 }
 
 /// The job's limit in bytes, if it has one.
@@ -20,9 +21,18 @@ pub(crate) fn limit() -> Option<u64> {
     text.trim().parse().ok().filter(|limit| *limit < 1 << 60)
 }
 
-fn count(text: &str) -> Option<u64> {
+/// Whether the job has been at its own limit. If not, its processes were killed because the host ran out of memory.
+pub(crate) fn has_reached_limit() -> bool {
+    if let Ok(events) = fs::read_to_string(COUNTERS[0]) {
+        return count(&events, "oom") != Some(0);
+    }
+    let peak = fs::read_to_string(V1_PEAK).ok().and_then(|text| text.trim().parse::<u64>().ok());
+    peak.zip(limit()).is_none_or(|(peak, limit)| peak >= limit / 10 * 9)
+}
+
+fn count(text: &str, event: &str) -> Option<u64> {
     let mut lines = text.lines().filter_map(|line| line.split_once(' '));
-    lines.find(|(name, _)| *name == "oom_kill")?.1.trim().parse().ok()
+    lines.find(|(name, _)| *name == event)?.1.trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -36,7 +46,7 @@ mod tests {
             ("oom_kill_disable 0\nunder_oom 0\noom_kill 3\n", Some(3)),
             ("", None),
         ] {
-            assert_eq!(count(text), want);
+            assert_eq!(count(text, "oom_kill"), want);
         }
     }
 }

@@ -15,6 +15,7 @@ fn a_job_above_its_memory_limit_is_killed_with_a_message() {
     let expected =
         "FATAL: a container process was killed due to lack of available memory: used 64MB of 64MB";
     assert!(outcome.init.contains(expected), "{}", outcome.init);
+    assert!(!outcome.init.contains("the host ran out of memory"), "{}", outcome.init);
 }
 
 #[test]

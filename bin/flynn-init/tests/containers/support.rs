@@ -323,6 +323,7 @@ fn cgroup(number: u32) -> CgroupSpec {
         cpu_shares: 1024,
         cpu_quota: None,
         pids: 256,
+        is_confined: false,
     }
 }
 

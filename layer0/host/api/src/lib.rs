@@ -119,3 +119,6 @@ pub const ALREADY_ATTACHED: &str = "host: job is attached";
 /// Starts the error of a job that listens on another address than its health check uses. Job errors are stored as
 /// text only, so this prefix is part of the protocol.
 pub const WRONG_ADDRESS_PREFIX: &str = "listens on ";
+
+/// In the exit reason of a job that was killed because its host had no memory left.
+pub const HOST_OUT_OF_MEMORY: &str = "the host ran out of memory";

@@ -9,6 +9,7 @@ mod cpu_weight;
 mod eviction;
 mod limits;
 mod memory;
+mod pressure;
 mod restart;
 mod state;
 
@@ -18,5 +19,6 @@ pub use cpu_weight::{CpuUse, quiet_allowance};
 pub use eviction::{EndedJob, KEPT_PER_APP, KEPT_PER_HOST, evictions, expired_jobs};
 pub use limits::{Limits, Stated, StatedResources, WireDefaults, shares};
 pub use memory::{StarvationDetector, build_memory};
+pub use pressure::{HostMemory, JobMemory, ThrashingDetector, choose_victim, protected_memory};
 pub use restart::{Decision, NoRestart, Outcome, RestartRule};
 pub use state::{Change, Event, JobState, Status};

@@ -252,6 +252,7 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
             cpu_shares: host_job::shares(limits.cpu),
             cpu_quota: None,
             pids: limits.processes,
+            is_confined: job.is_confined(),
         },
         rlimits: Rlimits { max_fd: Some(limits.files), max_procs: None },
         capabilities: capabilities(job),

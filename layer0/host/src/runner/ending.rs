@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use host_api::HOST_OUT_OF_MEMORY;
 use host_container::protocol::{ExitRecord, KillCause};
 use host_job::Event;
 use kit_units::Bytes;
@@ -11,6 +12,8 @@ use kit_units::Bytes;
 pub(super) struct ExitContext {
     /// The job's memory limit.
     pub(super) memory: Bytes,
+    /// Whether a process was killed because the host had no memory left.
+    pub(super) is_host_out_of_memory: bool,
     /// Whether a stop was requested.
     pub(super) stop_asked: bool,
     /// How long it had to end after that.
@@ -19,8 +22,15 @@ pub(super) struct ExitContext {
 
 /// Why the program ended; `None` when it ended by itself or as requested.
 pub(super) fn reason(exit: &ExitRecord, terms: ExitContext) -> Option<String> {
-    let out_of_memory =
-        (exit.oom_kills > 0).then(|| format!("out of memory (limit {})", with_space(terms.memory)));
+    let limit = with_space(terms.memory);
+    // Controllers of all versions recognize both reasons by `out of memory (limit `.
+    let out_of_memory = if terms.is_host_out_of_memory {
+        Some(format!(
+            "{HOST_OUT_OF_MEMORY} (limit {limit} not exceeded); scale something down, or add memory or a host"
+        ))
+    } else {
+        (exit.oom_kills > 0).then(|| format!("out of memory (limit {limit})"))
+    };
     let Some(signal) = exit.signal else {
         // A shell passes on the status of its program that was killed.
         return match (exit.exit_status(), out_of_memory) {
@@ -127,13 +137,19 @@ mod tests {
     fn the_reason_of_an_exit_names_the_cause() {
         let terms = ExitContext {
             memory: Bytes::gib(1),
+            is_host_out_of_memory: false,
             stop_asked: false,
             grace: Duration::from_secs(30),
         };
         let asked = ExitContext { stop_asked: true, ..terms };
         let ordered = ExitRecord { killed: Some(KillCause::Ordered), ..exit(None, Some(9), 3) };
         let down = KillCause::ServiceDown { service: "web".into(), problem: "it hangs".into() };
+        let full_host = ExitContext { is_host_out_of_memory: true, ..terms };
+        let of_host = "killed: the host ran out of memory (limit 1 GB not exceeded); \
+                       scale something down, or add memory or a host";
         for (exit, terms, want) in [
+            (exit(None, Some(9), 0), full_host, Some(of_host)),
+            (exit(Some(137), None, 1), full_host, Some(of_host)),
             (exit(Some(0), None, 1), terms, None),
             (exit(Some(3), None, 0), terms, None),
             (exit(None, Some(9), 1), terms, Some("killed: out of memory (limit 1 GB)")),

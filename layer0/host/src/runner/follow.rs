@@ -9,7 +9,7 @@ use std::time::Duration;
 use host_api::Timestamp;
 use host_api::frame::Stream;
 use host_container::protocol::{
-    ExitRecord, HttpsCheck, Notice, Order, ServiceReport, State, StateReport,
+    ExitRecord, HOST_OOM_FILE_NAME, HttpsCheck, Notice, Order, ServiceReport, State, StateReport,
     Stream as SupervisorStream, SupervisorFrame,
 };
 use host_job::{Change, Event};
@@ -427,7 +427,8 @@ async fn event_of(host: &Host, job: &JobId, exit: Option<ExitRecord>) -> Event {
         None => Event::Failed { reason: "host: the job's supervisor was lost".to_owned() },
         Some(exit) => match exit.state {
             State::Exited => {
-                crate::usage::record_exit(host, job, exit.oom_kills).await;
+                let oom_kills = exit.oom_kills.max(is_host_out_of_memory(host, job).into());
+                crate::usage::record_exit(host, job, oom_kills).await;
                 if let Some(event) = time_limit::exit_event(host, job).await {
                     return event;
                 }
@@ -447,7 +448,12 @@ async fn terms(host: &Host, job: &JobId) -> Option<ExitContext> {
     let active = host.jobs.get(job).await.ok().flatten()?.active;
     Some(ExitContext {
         memory: host.limits(&active.job).memory,
+        is_host_out_of_memory: is_host_out_of_memory(host, job),
         stop_asked: active.force_stop || host.shutting_down.load(Ordering::SeqCst),
         grace: stop::grace(host, &active.job),
     })
+}
+
+fn is_host_out_of_memory(host: &Host, job: &JobId) -> bool {
+    host.job_dir(job).join(HOST_OOM_FILE_NAME).exists()
 }

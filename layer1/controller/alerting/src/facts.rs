@@ -40,6 +40,8 @@ pub struct Process {
     pub crashes: u32,
     pub last_crash: Option<Exit>,
     pub last_out_of_memory: Option<Exit>,
+    /// Whether that job was killed within its limit, because its host had no memory left.
+    pub is_host_out_of_memory: bool,
     /// The last restart of a job that failed its health check.
     pub last_unhealthy: Option<Exit>,
     /// Whether a job is pending or starting.

@@ -142,6 +142,11 @@ fn crash_loop(process: &Process, now: Wall) -> Reading {
 fn out_of_memory(process: &Process, now: Wall) -> Reading {
     let Process { app, name, .. } = process;
     match process.last_out_of_memory.as_ref().filter(|kill| age(kill.at, now) < MEMORY_WINDOW) {
+        Some(kill) if process.is_host_out_of_memory => Bad(problem(
+            &format!("{}: process {name} was killed because its host ran out of memory", app.name),
+            &kill.reason,
+            "flynn top --all-apps",
+        )),
         Some(kill) => Bad(problem(
             &format!("{}: process {name} ran out of memory", app.name),
             &kill.reason,

@@ -47,6 +47,8 @@ text_enum! {
         LoopbackOnly = "loopback-only",
         CommandNotFound = "command-not-found",
         OutOfMemory = "out-of-memory",
+        /// A job or build was killed within its own limit.
+        HostOutOfMemory = "host-out-of-memory",
         Crash = "crash",
         /// The process did not crash, but did not become ready either.
         NotStarted = "not-started",
@@ -85,6 +87,7 @@ impl FailureKind {
             Self::LoopbackOnly => "The app listens only on localhost",
             Self::CommandNotFound => "The start command was not found",
             Self::OutOfMemory => "The app ran out of memory",
+            Self::HostOutOfMemory => "The host ran out of memory",
             Self::Crash => "The app crashed",
             Self::NotStarted => "The app did not start",
             Self::Other => "The build or its deployment failed",

@@ -66,6 +66,9 @@ fn process(row: &Row) -> Result<Process> {
         crashes: u32::try_from(row.try_get::<_, i64>("crashes")?).unwrap_or(u32::MAX),
         last_crash: exit("crash_at", "crash_reason")?,
         last_out_of_memory: exit("oom_at", "oom_reason")?,
+        is_host_out_of_memory: row
+            .try_get::<_, Option<String>>("oom_reason")?
+            .is_some_and(|reason| reason.contains(host_api::HOST_OUT_OF_MEMORY)),
         last_unhealthy: exit("unhealthy_at", "unhealthy_reason")?,
         is_waiting: row.try_get("is_waiting")?,
     })

@@ -1,6 +1,7 @@
 //! The cause of a failed push or build, as data.
 
 use controller_api::{FailedJob, Failure, FailureKind, OUT_OF_MEMORY, Release};
+use host_api::HOST_OUT_OF_MEMORY;
 
 use super::ReceiveError;
 use super::attached::JobError;
@@ -45,6 +46,9 @@ pub(super) fn from_build(error: BuildError) -> ReceiveError {
     };
     let failure = tail.report().unwrap_or_else(|| {
         let failure = match reason.as_ref().filter(|reason| reason.contains(OUT_OF_MEMORY)) {
+            Some(reason) if reason.contains(HOST_OUT_OF_MEMORY) => {
+                Failure::host_out_of_memory(reason)
+            }
             Some(reason) => Failure::new(
                 FailureKind::BuildOutOfMemory,
                 reason,

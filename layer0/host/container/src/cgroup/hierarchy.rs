@@ -4,6 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use kit_units::Bytes;
+
 use super::files;
 use super::{v1, v2};
 
@@ -112,6 +114,24 @@ impl Cgroups {
         Ok(())
     }
 
+    /// Keeps the kernel from reclaiming the first `amount` that the platform's jobs and the supervisors
+    /// use together, so that their code stays in memory while apps thrash. It needs the memory controller
+    /// of cgroup v2, and the mount option `memory_recursiveprot`, which systemd sets.
+    pub fn protect_platform(&self, prefix: &str, amount: Bytes) -> io::Result<()> {
+        let Some(unified) = &self.unified else { return Ok(()) };
+        for name in ["system", SUPERVISORS] {
+            let path = files::relative(&[prefix, name])?;
+            v2::make(unified, &path)?;
+            // A cgroup gets no more protection than its ancestors. The root has no such file.
+            for file in path.ancestors().map(|dir| unified.join(dir).join("memory.min")) {
+                if files::number(&file).is_some_and(|current| current < amount.0) {
+                    files::write(&file, &amount.0.to_string())?;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Moves a supervisor out of the daemon's systemd unit, into a cgroup beside the partitions.
     pub(crate) fn adopt_supervisor(&self, prefix: &str, pid: u32) -> io::Result<()> {
         let path = files::relative(&[prefix, SUPERVISORS])?;
@@ -150,7 +170,7 @@ impl Cgroups {
         self.v1.iter().find(|hierarchy| hierarchy.has(name))
     }
 
-    fn from_mountinfo(text: &str) -> Self {
+    pub(super) fn from_mountinfo(text: &str) -> Self {
         let mut found = Self { v1: Vec::new(), unified: None, systemd: None };
         for line in text.lines() {
             found.take_line(line);

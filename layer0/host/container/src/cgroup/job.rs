@@ -165,6 +165,17 @@ impl JobCgroup {
         keyed_number(&dir.join(names.events), "oom_kill").unwrap_or(0)
     }
 
+    /// Whether the job has been at its own memory limit. If not, its processes were killed because the
+    /// host ran out of memory. Cgroup v1 reports only the peak, which includes the page cache.
+    pub(crate) fn has_reached_limit(&self) -> bool {
+        let Some((dir, names)) = self.memory_files() else { return true };
+        if names == V2_MEMORY {
+            return keyed_number(&dir.join(names.events), "oom") != Some(0);
+        }
+        let peak_and_limit = number(&dir.join(names.peak)).zip(number(&dir.join(names.limit)));
+        peak_and_limit.is_none_or(|(peak, limit)| peak >= limit / 10 * 9)
+    }
+
     /// A file to poll: it becomes ready when [`oom_kills`](Self::oom_kills) may have increased.
     pub(crate) fn oom_watch(&self) -> io::Result<Option<OomWatch>> {
         let Some((dir, names)) = self.memory_files() else { return Ok(None) };
@@ -266,4 +277,30 @@ pub(super) fn children(dir: &Path) -> Vec<PathBuf> {
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
         .map(|e| e.path())
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kill_below_the_limit_is_attributed_to_the_host() {
+        let v1 = "cgroup none rw,memory";
+        for (kind, file, text, is_at_limit) in [
+            ("cgroup2 none rw", "memory.events", "max 70\noom 0\noom_kill 1\n", false),
+            ("cgroup2 none rw", "memory.events", "max 70\noom 1\noom_kill 1\n", true),
+            (v1, "memory.max_usage_in_bytes", "400\n", false),
+            (v1, "memory.max_usage_in_bytes", "1000\n", true),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let mount = format!("1 1 0:1 / {} rw - {kind}", root.path().display());
+            let job = Cgroups::from_mountinfo(&mount).job("flynn", "user", "job").unwrap();
+            let dir = job.dirs().remove(0);
+            fs::create_dir_all(&dir).unwrap();
+            fs::write(dir.join("cgroup.controllers"), "memory").unwrap();
+            fs::write(dir.join("memory.limit_in_bytes"), "1000").unwrap();
+            fs::write(dir.join(file), text).unwrap();
+            assert_eq!(job.has_reached_limit(), is_at_limit, "{text}");
+        }
+    }
 }

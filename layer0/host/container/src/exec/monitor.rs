@@ -109,8 +109,7 @@ fn spawn(
     }
     let joined = of_job.join().and_then(|()| own.join()).step("joining control groups");
     let entered = joined.and_then(|()| {
-        let partition = &spec.job.cgroup.partition;
-        set_oom_score(std::process::id(), partition).step("setting the OOM score")?;
+        set_oom_score(std::process::id(), &spec.job.cgroup).step("setting the OOM score")?;
         enter_job(&spec.job, target.as_fd(), &theirs)
     });
     if let Err(error) = entered {

@@ -28,5 +28,8 @@ pub use state::{ExitRecord, KillCause, ServiceReport, State, StateReport, Stream
 pub const SOCKET_NAME: &str = "sock";
 /// Name of the durable record of the job's end inside the job's directory.
 pub const EXIT_FILE_NAME: &str = "exit.json";
+/// Name of the empty file in the job's directory that records a kill because the host, not the job,
+/// ran out of memory. The supervisor creates it for the kernel's kills, and the daemon for its own.
+pub const HOST_OOM_FILE_NAME: &str = "host-out-of-memory";
 /// Name of the folder of spooled output inside the job's directory.
 pub const SPOOL_NAME: &str = "spool";

@@ -230,6 +230,9 @@ pub struct CgroupSpec {
     pub cpu_quota: Option<CpuQuota>,
     /// Most processes and threads.
     pub pids: u64,
+    /// Whether it is the dashboard, which shares the partition of builds but is killed after apps.
+    #[serde(default)]
+    pub is_confined: bool,
 }
 
 /// `quota` of CPU time in every `period`.

@@ -23,7 +23,7 @@ use crate::container::{
 };
 use crate::error::{SetupError, Step};
 use crate::init::{Capabilities, CgroupMount, Channel, INIT, InitConfig, ToInit};
-use crate::protocol::{JobSpec, NetworkSpec};
+use crate::protocol::{CgroupSpec, JobSpec, NetworkSpec};
 use crate::sys::{self, ATTR_RDONLY, Cloned};
 
 /// How long a failed start waits for the processes in its cgroups to end.
@@ -181,7 +181,7 @@ impl FirstProcess {
                     namespace: None,
                     base: 0,
                 };
-                set_oom_score(pid, &spec.cgroup.partition).step("setting the OOM score")?;
+                set_oom_score(pid, &spec.cgroup).step("setting the OOM score")?;
                 if let Some(range) = spec.user_namespace {
                     write_maps(pid, range).step("writing the id maps")?;
                     let namespace = File::open(format!("/proc/{pid}/ns/user"));
@@ -223,15 +223,21 @@ impl Drop for KillOnDrop {
     }
 }
 
-/// Makes the kernel end builds and apps before the platform's jobs when the machine has no memory
-/// left. Also removes the daemon's own protection, which a job must not inherit.
-pub(crate) fn set_oom_score(pid: u32, partition: &str) -> io::Result<()> {
-    let score = match partition {
-        "system" => "0",
-        "user" => "200",
-        _ => "400",
+/// Sets the order in which the kernel kills when the machine has no memory left: builds, apps, the
+/// dashboard and the machine's other processes, the platform's jobs, and last the daemon and the
+/// supervisors. A difference of 1000 outweighs any difference in size.
+pub(crate) fn set_oom_score(pid: u32, cgroup: &CgroupSpec) -> io::Result<()> {
+    let score = match cgroup.partition.as_str() {
+        "system" => {
+            // The caller has the daemon's score, which is -900 under systemd.
+            let own = std::fs::read_to_string("/proc/self/oom_score_adj").unwrap_or_default();
+            own.trim().parse::<i32>().map_or(0, |own| (own + 100).min(0))
+        }
+        "user" => 200,
+        _ if cgroup.is_confined => 0,
+        _ => 1000,
     };
-    match std::fs::write(format!("/proc/{pid}/oom_score_adj"), score) {
+    match std::fs::write(format!("/proc/{pid}/oom_score_adj"), score.to_string()) {
         // A host that is a container itself may not go below the value that it was given.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
         done => done,

@@ -10,7 +10,7 @@ use super::{DEREGISTER_TIMEOUT, DRAIN_TIMEOUT, READ_REST_TIMEOUT, Supervisor, lo
 use crate::cgroup::Cgroups;
 use crate::error::plain_error;
 use crate::init::FromInit;
-use crate::protocol::{EXIT_FILE_NAME, ExitRecord, Notice, State};
+use crate::protocol::{EXIT_FILE_NAME, ExitRecord, HOST_OOM_FILE_NAME, Notice, State};
 use crate::sys;
 
 /// How long the removal of cgroups waits for processes to end.
@@ -81,7 +81,12 @@ impl Supervisor {
         // The memory of the killed process may be free already, so the maximum is reported.
         let used = memory.peak.unwrap_or(memory.used).max(memory.used).min(self.spec.cgroup.memory);
         let limit = self.spec.cgroup.memory;
-        let text = format!("{FATAL}: used {} of {limit}", rounded(used.0));
+        let mut text = format!("{FATAL}: used {} of {limit}", rounded(used.0));
+        if !container.cgroup.has_reached_limit() {
+            text.push_str(", but the host ran out of memory");
+            // Without the file, the exit's reason names the job's limit.
+            let _ = fs::write(self.spec.job_dir.join(HOST_OOM_FILE_NAME), "");
+        }
         let line = format!("lvl=crit msg={text:?} component=flynn-host\n");
         for _ in self.oom_kills..kills.min(self.oom_kills + 10) {
             self.spools[2].append(line.as_bytes());

@@ -41,6 +41,9 @@ fn processes_alert_until_they_are_stable() {
     };
     assert!(killed(1799).ends_with("flynn -a shop limit set web memory=SIZE"));
     assert_eq!(killed(1800), "Good");
+    let last_out_of_memory = process(0, 0).last_crash;
+    let victim = Process { last_out_of_memory, is_host_out_of_memory: true, ..process(0, 0) };
+    assert!(show(out_of_memory(&victim, ago(0))).ends_with("flynn top --all-apps"));
 }
 
 #[test]

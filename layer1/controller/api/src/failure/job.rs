@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use host_api::WRONG_ADDRESS_PREFIX;
+use host_api::{HOST_OUT_OF_MEMORY, WRONG_ADDRESS_PREFIX};
 use kit_diagnostics::crash_excerpt;
 
 use super::{Failure, FailureKind, error_line, is_out_of_memory_line};
@@ -90,6 +90,15 @@ pub struct FailedJob<'a> {
     pub output: &'a [String],
 }
 
+impl Failure {
+    /// The failure of a job or build that was killed because its host had no memory left.
+    pub fn host_out_of_memory(summary: &str) -> Self {
+        let hint =
+            "a higher limit does not help: `flynn top --all-apps` shows which apps use the memory";
+        Self::new(FailureKind::HostOutOfMemory, summary, hint)
+    }
+}
+
 impl FailedJob<'_> {
     pub fn failure(&self) -> Failure {
         let failure = self
@@ -132,6 +141,9 @@ impl FailedJob<'_> {
     }
 
     fn out_of_memory(&self) -> Option<Failure> {
+        if self.reason.contains(HOST_OUT_OF_MEMORY) {
+            return Some(Failure::host_out_of_memory(self.reason));
+        }
         let killed = Some(self.reason).filter(|reason| reason.contains(OUT_OF_MEMORY));
         let summary = killed.or_else(|| self.line(is_out_of_memory_line))?;
         let process = self.release.processes.get(self.process_type);

@@ -116,6 +116,7 @@ pub(super) fn offer(page: &AppPage, failure: &Failure, build: Option<&Build>) ->
         | FailureKind::StaleLockFile
         | FailureKind::BuildError
         | FailureKind::BuildTimeout
+        | FailureKind::HostOutOfMemory
         | FailureKind::ReleaseCommand
         | FailureKind::MissingVariable
         | FailureKind::MissingDatabase

@@ -77,7 +77,9 @@ impl Problem {
             problem.links.extend(is_logged.then(|| ("View logs", page.link(logs))));
             problem.links.push(match failure.kind {
                 FailureKind::MissingDatabase => ("Choose another database", page.link("/data")),
-                FailureKind::OutOfMemory => ("View metrics", page.link("/metrics")),
+                FailureKind::OutOfMemory | FailureKind::HostOutOfMemory => {
+                    ("View metrics", page.link("/metrics"))
+                }
                 _ => ("View variables", page.link("/environment")),
             });
         }
@@ -303,7 +305,9 @@ async fn failed_deployment(page: &AppPage, current: &Release, problem: &AppProbl
 fn from_jobs(page: &AppPage, problem: &AppProblem, failure: &Failure) -> Problem {
     let mut banner = Problem::from_failure(page, failure, None);
     let is_general = matches!(failure.kind, FailureKind::Crash | FailureKind::NotStarted);
-    if is_general || problem.kind == ProblemKind::OutOfMemory {
+    let is_at_limit =
+        problem.kind == ProblemKind::OutOfMemory && failure.kind != FailureKind::HostOutOfMemory;
+    if is_general || is_at_limit {
         banner.title = title(problem);
     } else {
         banner.context.push(title(problem));

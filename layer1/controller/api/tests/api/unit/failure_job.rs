@@ -18,6 +18,12 @@ fn common_mistakes_are_recognized() {
         ("web: listens on 0.0.0.0:3000; expected 0.0.0.0:8080", 143, "", Kind::WrongPort),
         ("listens on [::1]:8080, 0.0.0.0:1; expected", 143, "", Kind::LoopbackOnly),
         ("killed: out of memory (limit 1 GB)", 137, "", Kind::OutOfMemory),
+        (
+            "killed: the host ran out of memory (limit 1 GB not exceeded)",
+            137,
+            "",
+            Kind::HostOutOfMemory,
+        ),
         ("", 134, "FATAL ERROR: JavaScript heap out of memory", Kind::OutOfMemory),
         ("", 127, "bash: gunicorn: command not found", Kind::CommandNotFound),
         ("exec: \"x\": executable file not found in $PATH", 1, "", Kind::CommandNotFound),
