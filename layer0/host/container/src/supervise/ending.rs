@@ -82,11 +82,14 @@ impl Supervisor {
         let used = memory.peak.unwrap_or(memory.used).max(memory.used).min(self.spec.cgroup.memory);
         let limit = self.spec.cgroup.memory;
         let mut text = format!("{FATAL}: used {} of {limit}", rounded(used.0));
-        if !container.cgroup.has_reached_limit() {
+        // The file describes the latest kill. An error affects only the wording of the exit's reason.
+        let file = self.spec.job_dir.join(HOST_OOM_FILE_NAME);
+        let _ = if container.cgroup.has_reached_limit() {
+            fs::remove_file(file)
+        } else {
             text.push_str(", but the host ran out of memory");
-            // Without the file, the exit's reason names the job's limit.
-            let _ = fs::write(self.spec.job_dir.join(HOST_OOM_FILE_NAME), "");
-        }
+            fs::write(file, "")
+        };
         let line = format!("lvl=crit msg={text:?} component=flynn-host\n");
         for _ in self.oom_kills..kills.min(self.oom_kills + 10) {
             self.spools[2].append(line.as_bytes());
