@@ -168,6 +168,56 @@ async fn limits_and_health_checks_start_the_build_and_outlast_a_later_push() {
 }
 
 #[tokio::test]
+async fn a_command_that_is_set_before_the_first_build_starts_is_kept() {
+    let cluster = start(|it| it.processes.contains_key("second")).await;
+    let api = cluster.api();
+    // Like a volume, a limit gives the app a process type without a command.
+    let limits = serde_json::from_value(json!({"memory": 1 << 29})).unwrap();
+    api.change_limits("shop", "web", &limits).await.unwrap();
+    let set_command = async |word: &str| {
+        let change = serde_json::from_value(json!({"set": {"command": [word]}})).unwrap();
+        api.change_run_settings("shop", "web", &change).await.unwrap();
+    };
+    let newest_command = async || {
+        let newest = api.app_releases("shop").await.unwrap().remove(0);
+        newest.run_settings("web").command.unwrap_or_default()
+    };
+
+    set_command("one").await;
+    assert!(!deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
+    assert_eq!(newest_command().await, ["one"]);
+    set_command("two").await;
+    assert!(!succeeds(&cluster).await);
+    assert_eq!(newest_command().await, ["two"]);
+    let build = json!({"meta": {"image": "i"}, "procfile": {"web": ["own"]}});
+    assert!(!deploys(&cluster, image(&cluster, build).await).await);
+    assert_eq!(newest_command().await, ["two"]);
+    assert!(deploys(&cluster, slug(&cluster, "web,second", json!({})).await).await);
+    assert_eq!(newest_command().await, ["two"]);
+}
+
+#[tokio::test]
+async fn changes_of_a_kept_build_override_an_unchanged_app_json() {
+    let cluster = start(|it| it.processes.contains_key("second")).await;
+    let api = cluster.api();
+    let file = json!({"settings": {"limits": {"web": {"memory": 1 << 28, "cpu": 500}},
+        "checks": {"web": {"type": "http", "path": "/file"}}, "stop_timeouts": {"web": 90}}});
+    assert!(!deploys(&cluster, slug(&cluster, "web", file.clone()).await).await);
+    let limits = serde_json::from_value(json!({"memory": 1 << 29})).unwrap();
+    api.change_limits("shop", "web", &limits).await.unwrap();
+    assert!(!succeeds(&cluster).await);
+    cluster.put("/apps/shop/processes/web/check", r#"{"type": "http", "path": "/up"}"#).await.ok();
+    assert!(!succeeds(&cluster).await);
+
+    assert!(deploys(&cluster, slug(&cluster, "web,second", file).await).await);
+    let web = api.app_release("shop").await.unwrap().processes.remove("web").unwrap();
+    assert_eq!(web.check().unwrap().path, "/up");
+    assert_eq!(json!(web.resources)["memory"]["limit"], 1 << 29);
+    assert_eq!(json!(web.resources)["cpu"]["limit"], 500);
+    assert_eq!(web.effective_stop_timeout().as_secs(), 90);
+}
+
+#[tokio::test]
 async fn a_refused_build_does_not_prevent_the_change() {
     let cluster = start(|_| false).await;
     assert!(!deploys(&cluster, slug(&cluster, "web", json!({})).await).await);

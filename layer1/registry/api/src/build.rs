@@ -12,6 +12,7 @@ use controller_api::{
 };
 
 pub use self::declarations::route_service;
+pub use self::settings::record_overridden;
 use crate::{
     BUILDER, META_DIGEST, META_IMAGE, META_SERVER, META_WEB_COMMAND, OLD_CLIENTS, WEB, main_type,
 };

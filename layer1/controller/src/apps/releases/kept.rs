@@ -69,6 +69,7 @@ impl Kept {
         let id = store::apps::id(app)?;
         let mut config = Release { id: None, app_id: Some(id.clone()), ..self.current.clone() };
         merge::apply(&self.release, &edited, &mut config).map_err(|it| Error::internal(&it))?;
+        registry_api::build::record_overridden(&edited, &mut config);
         // A reference may name a variable that only `app.json` has set.
         if !controller_api::references::unset_dangling(&mut config.clone()).is_empty() {
             config.env.clone_from(&edited.env);

@@ -26,7 +26,11 @@ pub(super) fn complete(app: &App, release: &mut Release, current: &Release) {
         };
         let mut settings = stated.clone();
         if let Some(before) = current.processes.get(&name) {
-            forget_replaced(&mut settings, process, &old, before);
+            // An app without code has no command that a build could change.
+            if !current.artifacts.is_empty() {
+                forget_replaced_command(&mut settings, process, &old, before);
+            }
+            forget_replaced_check(&mut settings, process, &old, before);
         }
         let has_port = process.ports.iter().any(|it| it.service_name() == Some(&process.service));
         if has_check(&settings) && process.service.is_empty() {
@@ -45,8 +49,8 @@ fn has_check(settings: &RunSettings) -> bool {
     settings.check.as_ref().is_some_and(|check| !check.disable)
 }
 
-/// The later change wins: a new command or HTTP check of the process type replaces the unchanged setting.
-fn forget_replaced(
+/// The later change wins: a new command of the process type replaces the unchanged setting.
+fn forget_replaced_command(
     settings: &mut RunSettings,
     process: &ProcessType,
     old: &RunSettings,
@@ -55,6 +59,15 @@ fn forget_replaced(
     if settings.command == old.command && process.args != before.args && !process.args.is_empty() {
         settings.command = command_in(&process.args, settings);
     }
+}
+
+/// Likewise, a new HTTP check replaces the unchanged command check.
+fn forget_replaced_check(
+    settings: &mut RunSettings,
+    process: &ProcessType,
+    old: &RunSettings,
+    before: &ProcessType,
+) {
     let is_http = process.check().is_some_and(|check| check.kind.starts_with("http"));
     if settings.check == old.check && is_http && process.check() != before.check() {
         settings.check = None;

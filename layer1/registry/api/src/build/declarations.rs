@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::{
     App, BuildSettings, DeclaredRoute, LimitsChange, META_PREVIEW_OF, Release, ReleaseFile,
-    ResourceKind, RouteKind, VolumeReq, files,
+    ResourceKind, Resources, RouteKind, VolumeReq, files,
 };
 use kit_oci::Digest;
 
@@ -84,10 +84,6 @@ pub(super) fn files(
     release: &mut Release,
     applied: &mut Applied,
 ) -> Vec<ReleaseFile> {
-    let summary = |file: &ReleaseFile| ReleaseFile {
-        content: Digest::sha256(&file.content).hex().into(),
-        ..file.clone()
-    };
     let [old, new] = [before, file]
         .map(|settings| BTreeMap::from_iter(settings.files.iter().map(|it| (&it.path, it))));
     for path in BTreeSet::from_iter(old.keys().chain(new.keys())) {
@@ -100,6 +96,35 @@ pub(super) fn files(
         }
     }
     new.into_values().map(summary).collect()
+}
+
+fn summary(file: &ReleaseFile) -> ReleaseFile {
+    ReleaseFile { content: Digest::sha256(&file.content).hex().into(), ..file.clone() }
+}
+
+/// Removes from a record the limits, volumes and files that the release still has unchanged.
+pub(super) fn retain_overridden(record: &mut BuildSettings, release: &Release) {
+    record.limits.retain(|name, limits| {
+        let Some(process) = release.processes.get(name) else { return false };
+        let mut changed = Resources::default();
+        for (kind, limit) in limits.limits() {
+            if process.resources.get(kind).limit != Some(limit) {
+                changed.set(kind, Some(limit), Some(limit));
+            }
+        }
+        *limits = LimitsChange::from_resources(&changed);
+        limits.limits().next().is_some()
+    });
+    record.volumes.retain(|name, volumes| {
+        let Some(process) = release.processes.get(name) else { return false };
+        volumes.retain(|stated| {
+            !process.volumes.iter().any(|it| it.path == stated.path && it.size == stated.size)
+        });
+        !volumes.is_empty()
+    });
+    record.files.retain(|stated| {
+        files::get(release, &stated.path).is_none_or(|actual| summary(&actual) != *stated)
+    });
 }
 
 pub(super) fn expose_ports(file: &BuildSettings, release: &mut Release, app: &App) {

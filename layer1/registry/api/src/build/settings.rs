@@ -72,6 +72,25 @@ pub(super) fn apply(file: &BuildSettings, release: &mut Release, app: &App) -> A
     applied
 }
 
+/// Gives `config`, the release of an app without code, the record of those settings of `app.json` that commands have
+/// changed in its kept `build`. The next push then keeps these changes, and applies the rest of the file again.
+pub fn record_overridden(build: &Release, config: &mut Release) {
+    let record = build.meta.get(META_APPLIED).and_then(|text| serde_json::from_str(text).ok());
+    let mut record: BuildSettings = record.unwrap_or_default();
+    let process = |name: &String| build.processes.get(name);
+    record.checks.retain(|name, check| process(name).is_some_and(|it| it.check() != Some(&*check)));
+    record.stop_timeouts.retain(|name, timeout| {
+        process(name).is_some_and(|it| it.stop_timeout.duration() != seconds(*timeout))
+    });
+    declarations::retain_overridden(&mut record, build);
+    // The app gets its strategy only from a successful deployment.
+    record.strategy = None;
+    config.meta.remove(META_APPLIED);
+    if record != BuildSettings::default() {
+        config.meta.extend(serde_json::to_string(&record).map(|it| (META_APPLIED.to_owned(), it)));
+    }
+}
+
 impl Applied {
     /// The value to set, if any, given the file's `old` and `new` value. `Some(None)` restores the default of a setting
     /// that was removed from the file, unless a command has changed it since.
