@@ -90,6 +90,10 @@ pub(super) async fn until_complete(
     }
     let next = match progress.exited_types().next() {
         Some(name) => format!("see why the jobs exit with `flynn log -t {name}`"),
+        None if progress.is_busy() => {
+            "check the jobs with `flynn ps`, or wait longer with `flynn deployment timeout SECONDS`"
+                .to_owned()
+        }
         None => "check the jobs with `flynn ps`".to_owned(),
     };
     let (waited, shortfall) = (started.elapsed().as_secs(), progress.shortfall());

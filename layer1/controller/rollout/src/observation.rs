@@ -131,7 +131,7 @@ pub enum StepFailure {
         reason: String,
     },
     /// The step has taken too long.
-    #[error("timed out waiting for scale to complete (waited {} seconds){}", .waited.as_secs(), listed(.missing))]
+    #[error("timed out waiting for scale to complete (waited {} seconds){}. To wait longer: flynn deployment timeout SECONDS", .waited.as_secs(), listed(.missing))]
     TimedOut {
         /// The time since the step began.
         waited: Duration,
@@ -476,6 +476,7 @@ mod tests {
     fn a_step_that_takes_too_long_says_what_is_missing() {
         let late = |jobs| failure(&observation(RequestPhase::Pending, 30, 30, jobs));
         let begin = "timed out waiting for scale to complete (waited 30 seconds): ";
+        let end = ". To wait longer: flynn deployment timeout SECONDS";
         for (jobs, why) in [
             (
                 vec![job(JobPhase::Up, 9), job(JobPhase::Starting, 9)],
@@ -496,7 +497,7 @@ mod tests {
                 "0 of 2 web up: it has not been placed on a host: see `flynn -a scheduler log`",
             ),
         ] {
-            assert_eq!(late(jobs), format!("{begin}{why}"));
+            assert_eq!(late(jobs), format!("{begin}{why}{end}"));
         }
         let up = |name: &str| ObservedJob { process_type: name.to_owned(), ..job(JobPhase::Up, 1) };
         let both = StepRequirements {
@@ -518,7 +519,7 @@ mod tests {
             let late = evaluate(&both, &observation(RequestPhase::Complete, 35, 1, jobs));
             let StepStatus::Failed(failure) = late else { panic!("{late:?}") };
             let begin = "timed out waiting for scale to complete (waited 35 seconds): ";
-            assert_eq!(failure.to_string(), format!("{begin}{why}"));
+            assert_eq!(failure.to_string(), format!("{begin}{why}{end}"));
         }
         assert_eq!(
             failure(&observation(RequestPhase::Cancelled, 1, 1, vec![])),

@@ -113,7 +113,7 @@ async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
             "one-down-one-up",
             JobBehaviour::Hang,
             "timed out waiting for scale to complete (waited 3 seconds): 0 of 1 web up: \
-             the process has not started yet",
+             the process has not started yet. To wait longer: flynn deployment timeout SECONDS",
         ),
     ] {
         let timeout = if behaviour == JobBehaviour::Hang { 3 } else { 60 };
