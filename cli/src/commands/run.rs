@@ -114,7 +114,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     result.map_err(|error| explain_process_type(error, &args.command, &release))
 }
 
-/// Adds a hint if the command was not found and is a process type, which Heroku would run.
+/// Adds a hint if the command was not found and is a process type, which Heroku would run, or may have been pruned.
 pub fn explain_process_type(error: Error, command: &[String], release: &Release) -> Error {
     let is_not_found = error.status() == 127 || matches!(error, Error::Message(_));
     match command {
@@ -126,6 +126,11 @@ pub fn explain_process_type(error: Error, command: &[String], release: &Release)
             } else {
                 format!("{name} is a process type: 'flynn release show' prints its command")
             })
+        }
+        // An interactive shell exits with the status of its last command.
+        [shell] if shell == "bash" || shell == "sh" => error,
+        [_, ..] if error.status() == 127 && release.is_slug() => {
+            error.hint(controller_api::PRUNED_COMMAND_HINT)
         }
         _ => error,
     }

@@ -66,7 +66,12 @@ pub async fn play(role: Role, args: impl IntoIterator<Item = OsString>) -> u8 {
     match outcome {
         Ok(()) => 0,
         Err(hook::Rejected::Reported) => 1,
-        Err(hook::Rejected::Because(text) | hook::Rejected::Failed(text, _)) => {
+        Err(hook::Rejected::Because(text)) => fail(&mut terminal, &text).await,
+        Err(hook::Rejected::Failed(text, failure)) => {
+            // The output shows only that the command is missing, although it works on the user's machine.
+            if failure.kind == controller_api::FailureKind::CommandNotFound {
+                terminal.print_line(&format!("hint: {}", failure.hint)).await;
+            }
             fail(&mut terminal, &text).await
         }
     }

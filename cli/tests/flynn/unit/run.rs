@@ -65,7 +65,8 @@ fn a_process_type_in_place_of_a_command_gets_a_hint() {
     };
     let hint = "hint: worker is a process type: to run its command, use 'flynn run start worker'";
     assert_eq!(message(127, "worker").as_deref(), Some(hint));
-    assert_eq!((message(1, "worker"), message(127, "other")), (None, None));
+    assert_eq!((message(1, "worker"), message(127, "bash")), (None, None));
+    assert!(message(127, "drizzle-kit").unwrap().contains("is a development dependency"));
 }
 
 #[test]

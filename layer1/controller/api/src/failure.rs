@@ -6,7 +6,7 @@ mod output;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::job::{FailedJob, OUT_OF_MEMORY};
+pub use self::job::{FailedJob, OUT_OF_MEMORY, PRUNED_COMMAND_HINT};
 pub use self::output::{error_line, is_error_line, is_out_of_memory_line};
 use crate::names::text_enum;
 

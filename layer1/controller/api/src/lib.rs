@@ -163,7 +163,7 @@ pub use encryption::{EncryptionState, EncryptionStatus, READS_ENCRYPTED_SECRETS}
 pub use event::{Event, EventFilter, EventType};
 pub use exec::{CopyDirection, NewCopy, NewExec};
 pub use failure::{
-    FailedJob, Failure, FailureKind, OUT_OF_MEMORY, error_line, is_error_line,
+    FailedJob, Failure, FailureKind, OUT_OF_MEMORY, PRUNED_COMMAND_HINT, error_line, is_error_line,
     is_out_of_memory_line,
 };
 pub use forge::{

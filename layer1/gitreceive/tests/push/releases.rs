@@ -107,6 +107,19 @@ async fn the_release_command_runs_once_and_its_failure_deploys_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_release_command_that_is_not_found_gets_a_hint() {
+    let (world, work) = World::with_repository().await;
+    {
+        let mut state = world.controller.state();
+        state.plan.types = "web,release";
+        state.plan.command_exit = 127;
+    }
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(!accepted && said.contains("is a development dependency"), "{said}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_build_without_a_web_process_says_so() {
     let (world, work) = World::with_repository().await;
     for types in ["", "worker"] {

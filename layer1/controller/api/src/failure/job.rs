@@ -12,6 +12,9 @@ use crate::{META_IMAGE, Release, ResourceKind};
 pub const OUT_OF_MEMORY: &str = "out of memory (limit ";
 /// The same for a command that cannot be executed.
 const NOT_EXECUTED: &str = "exec: \"";
+/// The hint for the exit status 127. Migration tools in particular are often development dependencies.
+pub const PRUNED_COMMAND_HINT: &str = "if the missing command is a development dependency, the build has left it \
+    out: make it a regular dependency (docs/guide/migrations.md)";
 /// In lowercase: what the kernel and the dynamic loader report for a file of another platform.
 const INVALID_FORMAT: [&str; 2] = ["exec format error", "invalid elf header"];
 /// The last lines that are kept, after the error messages that precede them.
@@ -172,8 +175,9 @@ impl FailedJob<'_> {
         } else {
             self.line(|line| line.contains("Missing script: "))?
         };
-        let hint = "correct the command in the Procfile, the start script or the Dockerfile's CMD. \
-             The program must be a dependency of the app, and not only a development dependency";
+        let hint = format!(
+            "check the command in the Procfile, the start script or the Dockerfile's CMD; {PRUNED_COMMAND_HINT}"
+        );
         Some(Failure::new(FailureKind::CommandNotFound, summary, hint))
     }
 

@@ -69,6 +69,9 @@ pub(super) async fn run(
                 String::from_utf8_lossy(&bytes).trim().clone_into(&mut reason);
             }
             ServerFrame::Exit(0) => return Ok(()),
+            ServerFrame::Exit(127) if reason.is_empty() => {
+                return Err(format!("exit status 127; {}", controller_api::PRUNED_COMMAND_HINT));
+            }
             ServerFrame::Exit(status) if reason.is_empty() => {
                 return Err(format!("exit status {status}"));
             }

@@ -64,7 +64,10 @@ async fn observe(claimed: &mut Claimed, host: &Host, active: &ActiveJob) {
         // A retry would undo `flynn kill`.
         claimed.finish(RunState::Failed, "stopped by `flynn kill`, or by a shutdown of its host");
     } else {
-        let exited = || format!("exited with status {}", active.exit_status.unwrap_or(1));
+        let exited = || match active.exit_status.unwrap_or(1) {
+            127 => format!("exited with status 127; {}", controller_api::PRUNED_COMMAND_HINT),
+            status => format!("exited with status {status}"),
+        };
         let reported =
             claimed.output.as_ref().and_then(|output| backup::job::failure(active, output));
         claimed.fail(active.error.clone().or(reported).unwrap_or_else(exited));
