@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 use serde_json::value::RawValue;
 
@@ -25,6 +24,19 @@ const INFORMATION: [&str; 9] = [
     "success_url",
     "version",
     "website",
+];
+
+/// The keys, at any depth, that Heroku's schema does not have.
+const OWN_KEYS: [&str; 9] = [
+    "cron",
+    "deployment_strategy",
+    "files",
+    "healthchecks",
+    "limits",
+    "release",
+    "routes",
+    "stop_timeout",
+    "volumes",
 ];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -60,6 +72,8 @@ pub struct AppJson {
     pub cron: Vec<CronEntry>,
     /// Keys of the file that have no effect.
     pub ignored: Vec<String>,
+    /// Keys that have no effect because of their values, each with the reason.
+    pub invalid: Vec<(String, String)>,
 }
 
 /// An entry of `addons`: `NAME`, `NAME:PLAN`, or an object with that as `plan`.
@@ -132,68 +146,155 @@ pub struct AppJsonError {
 impl AppJson {
     /// Parses the text of the file.
     ///
+    /// Heroku does not read the file in a push, so a mistake in one of its keys is only listed in
+    /// [`Self::invalid`]. Ignoring one of Flynn's own keys would remove what an earlier push has set up, such as a volume.
+    ///
     /// # Errors
-    /// If it is not JSON, or a supported key has an invalid value.
+    /// If one of Flynn's own keys has an invalid value, or is in a file that is not a JSON object.
     pub fn parse(text: &str) -> Result<Self, AppJsonError> {
-        let raw: Raw<'_> =
-            serde_json::from_str(text).map_err(|error| AppJsonError::at(1, &error))?;
-        let mut env = BTreeMap::new();
-        for (name, value) in raw.env.unwrap_or_default() {
-            env.insert(name.0, part::<RawVariable>(text, value)?.into());
-        }
-        let mut scripts = BTreeMap::new();
-        for (name, value) in raw.scripts.unwrap_or_default() {
-            scripts.insert(name, part::<RawScript>(text, value)?.command());
-        }
-        let buildpacks = raw.buildpacks.unwrap_or_default().into_iter();
-        let buildpacks = buildpacks.map(|value| Ok(part::<RawBuildpack>(text, value)?.url()));
-        let buildpacks = buildpacks.collect::<Result<_, AppJsonError>>()?;
-        let mut script = |name| scripts.remove(name).filter(|text| !text.trim().is_empty());
-        let (postdeploy, release) = (script("postdeploy"), script("release"));
-        let unknown = raw.rest.into_keys().filter(|key| !INFORMATION.contains(&key.as_str()));
-        let scripts = scripts.into_keys().map(|name| format!("scripts.{name}"));
-        let formation = raw.formation.unwrap_or_default();
-        let by_type = |field: fn(&RawCount) -> Option<u32>| {
-            formation.iter().filter_map(|(name, raw)| Some((name.clone(), field(raw)?))).collect()
+        let mut keys = match serde_json::from_str(text) {
+            Ok(values) => Keys { text, values },
+            Err(error) => {
+                let error = AppJsonError::at(1, &error);
+                if OWN_KEYS.iter().any(|key| text.contains(&format!("\"{key}\""))) {
+                    return Err(error);
+                }
+                let reason = format!("line {}: {}", error.line, error.reason);
+                let invalid = vec![("the whole file".to_owned(), reason)];
+                return Ok(Self { invalid, ..Self::default() });
+            }
         };
-        let (addons, mut invalid) = addons(&raw.addons);
-        for (name, raw) in &formation {
-            // Nearly every Heroku app states a dyno size.
-            let unknown = raw.rest.keys().filter(|key| *key != "size");
-            invalid.extend(unknown.map(|key| format!("formation.{name}.{key}")));
+        let mut app = Self::default();
+        app.read_env(keys.take("env"));
+        app.read_scripts(keys.take("scripts"));
+        app.read_buildpacks(keys.take("buildpacks"));
+        app.stack = app.lenient("stack", keys.take("stack"), "a string");
+        let (addons, ignored) = addons(&keys.parse("addons")?);
+        app.addons = addons;
+        app.ignored.extend(ignored);
+        app.read_formation(text, keys.take("formation"))?;
+        app.checks = healthchecks::parse(&keys.parse("healthchecks")?, &mut app.ignored);
+        app.cron = cron::parse(keys.parse("cron")?, &mut app.ignored);
+        app.routes = keys.parse("routes")?;
+        app.volumes = keys.parse("volumes")?;
+        app.files = keys.parse("files")?;
+        app.strategy = keys.parse("deployment_strategy")?;
+        let unknown = keys.values.into_keys().filter(|key| !INFORMATION.contains(&key.as_str()));
+        app.ignored = unknown.chain(app.ignored).collect();
+        Ok(app)
+    }
+
+    /// Parses a value of Heroku's, or lists it as invalid. serde's message is not used, because it may quote a secret.
+    fn lenient<'a, T: Deserialize<'a>>(
+        &mut self,
+        key: &str,
+        value: Option<&'a RawValue>,
+        expected: &str,
+    ) -> Option<T> {
+        let parsed = serde_json::from_str::<Option<T>>(value?.get());
+        if parsed.is_err() {
+            self.invalid.push((key.to_owned(), format!("expected {expected}")));
         }
-        let checks = healthchecks::parse(&raw.healthchecks, &mut invalid);
-        let cron = cron::parse(raw.cron.unwrap_or_default(), &mut invalid);
-        Ok(Self {
-            env,
-            formation: by_type(|raw| raw.quantity),
-            checks,
-            stop_timeouts: by_type(|raw| raw.stop_timeout.map(|seconds| seconds.0)),
-            limits: formation
-                .into_iter()
-                .filter_map(|(name, raw)| Some((name, raw.limits()?)))
-                .collect(),
-            routes: raw.routes.unwrap_or_default(),
-            volumes: raw.volumes.unwrap_or_default(),
-            files: raw.files.unwrap_or_default(),
-            strategy: raw.deployment_strategy,
-            postdeploy,
-            release,
-            buildpacks,
-            stack: raw.stack,
-            cron,
-            addons,
-            ignored: unknown.chain(scripts).chain(invalid).collect(),
-        })
+        parsed.ok().flatten()
+    }
+
+    fn members<'a>(&mut self, key: &str, value: Option<&'a RawValue>) -> Members<'a> {
+        self.lenient(key, value, "an object").unwrap_or_default()
+    }
+
+    fn read_env(&mut self, section: Option<&RawValue>) {
+        let expected = "a string, or an object with value, \"generator\": \"secret\" or required";
+        for (name, value) in self.members("env", section) {
+            let variable =
+                self.lenient::<RawVariable>(&format!("env.{name}"), Some(value), expected);
+            self.env.extend(variable.map(|variable| (name, Variable::from(variable))));
+        }
+    }
+
+    fn read_scripts(&mut self, section: Option<&RawValue>) {
+        for (name, value) in self.members("scripts", section) {
+            let key = format!("scripts.{name}");
+            if name != "postdeploy" && name != "release" {
+                self.ignored.push(key);
+                continue;
+            }
+            let script = self.lenient(&key, Some(value), "a string, or an object with command");
+            let command = script.map(RawScript::command).filter(|text| !text.trim().is_empty());
+            if name == "release" {
+                self.release = command;
+            } else {
+                self.postdeploy = command;
+            }
+        }
+    }
+
+    fn read_buildpacks(&mut self, section: Option<&RawValue>) {
+        let list = self.lenient::<Vec<&RawValue>>("buildpacks", section, "a list");
+        for (index, value) in list.into_iter().flatten().enumerate() {
+            let key = format!("buildpacks[{index}]");
+            let buildpack = self.lenient(&key, Some(value), "an object with url");
+            self.buildpacks.extend(buildpack.map(RawBuildpack::url));
+        }
+    }
+
+    fn read_formation(
+        &mut self,
+        text: &str,
+        section: Option<&RawValue>,
+    ) -> Result<(), AppJsonError> {
+        for (name, value) in self.members("formation", section) {
+            let key = format!("formation.{name}");
+            let mut values = self.members(&key, Some(value));
+            let (quantity, expected) = (values.remove("quantity"), "a whole number");
+            let quantity = self.lenient::<u32>(&format!("{key}.quantity"), quantity, expected);
+            self.formation.extend(quantity.map(|quantity| (name.clone(), quantity)));
+            let timeout: Option<Seconds> = strict(text, &key, values.remove("stop_timeout"))?;
+            self.stop_timeouts.extend(timeout.map(|seconds| (name.clone(), seconds.0)));
+            let limits: Option<BTreeMap<String, Scalar>> =
+                strict(text, &format!("{key}.limits"), values.remove("limits"))?;
+            if let Some(limits) = limits {
+                let limits = limits.into_iter().map(|(kind, it)| format!("{kind}={}", it.text()));
+                self.limits.insert(name, limits.collect());
+            }
+            // Nearly every Heroku app states a dyno size.
+            values.remove("size");
+            self.ignored.extend(values.keys().map(|unknown| format!("{key}.{unknown}")));
+        }
+        Ok(())
     }
 }
 
-/// Parses one value separately, because errors of untagged enums have no position.
-fn part<'a, T: Deserialize<'a>>(text: &str, value: &'a RawValue) -> Result<T, AppJsonError> {
+type Members<'a> = BTreeMap<String, &'a RawValue>;
+
+/// The top-level keys of the file that have not been read yet.
+struct Keys<'a> {
+    text: &'a str,
+    values: Members<'a>,
+}
+
+impl<'a> Keys<'a> {
+    fn take(&mut self, key: &str) -> Option<&'a RawValue> {
+        self.values.remove(key)
+    }
+
+    fn parse<T: Deserialize<'a> + Default>(&mut self, key: &str) -> Result<T, AppJsonError> {
+        let value = self.take(key);
+        Ok(strict(self.text, key, value)?.unwrap_or_default())
+    }
+}
+
+/// Parses a value of `text`, which may be absent or null. The error has its key and its line.
+fn strict<'a, T: Deserialize<'a>>(
+    text: &str,
+    key: &str,
+    value: Option<&'a RawValue>,
+) -> Result<Option<T>, AppJsonError> {
+    let Some(value) = value else { return Ok(None) };
     serde_json::from_str(value.get()).map_err(|error| {
         let start = value.get().as_ptr().addr().saturating_sub(text.as_ptr().addr());
         let before = text.bytes().take(start).filter(|byte| *byte == b'\n').count();
-        AppJsonError::at(before + 1, &error)
+        let AppJsonError { line, reason } = AppJsonError::at(before + 1, &error);
+        AppJsonError { line, reason: format!("{}: {reason}", key.escape_debug()) }
     })
 }
 
@@ -208,49 +309,7 @@ impl AppJsonError {
 }
 
 #[derive(Deserialize)]
-#[serde(expecting = "an object")]
-struct Raw<'a> {
-    #[serde(borrow)]
-    env: Option<BTreeMap<VariableName, &'a RawValue>>,
-    formation: Option<BTreeMap<String, RawCount>>,
-    #[serde(borrow)]
-    scripts: Option<BTreeMap<String, &'a RawValue>>,
-    #[serde(borrow)]
-    buildpacks: Option<Vec<&'a RawValue>>,
-    stack: Option<String>,
-    #[serde(default)]
-    addons: Value,
-    #[serde(default)]
-    healthchecks: Value,
-    deployment_strategy: Option<String>,
-    cron: Option<Vec<cron::RawEntry>>,
-    routes: Option<Vec<RouteEntry>>,
-    volumes: Option<BTreeMap<String, VolumeEntry>>,
-    files: Option<BTreeMap<String, FileEntry>>,
-    #[serde(flatten)]
-    rest: BTreeMap<String, IgnoredAny>,
-}
-
-#[derive(PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-#[serde(try_from = "String")]
-struct VariableName(String);
-
-impl TryFrom<String> for VariableName {
-    type Error = String;
-
-    fn try_from(name: String) -> Result<Self, String> {
-        if name.is_empty() || name.contains(['=', '\0']) {
-            return Err(format!("invalid variable name {name:?}"));
-        }
-        Ok(Self(name))
-    }
-}
-
-#[derive(Deserialize)]
-#[serde(
-    untagged,
-    expecting = "a variable must be a string or an object with value, \"generator\": \"secret\" or required"
-)]
+#[serde(untagged)]
 enum RawVariable {
     Text(Scalar),
     Described {
@@ -308,22 +367,6 @@ impl From<RawVariable> for Variable {
     }
 }
 
-#[derive(Deserialize)]
-struct RawCount {
-    quantity: Option<u32>,
-    stop_timeout: Option<Seconds>,
-    limits: Option<BTreeMap<String, Scalar>>,
-    #[serde(flatten)]
-    rest: BTreeMap<String, IgnoredAny>,
-}
-
-impl RawCount {
-    fn limits(self) -> Option<Vec<String>> {
-        let limits = self.limits?.into_iter();
-        Some(limits.map(|(kind, value)| format!("{kind}={}", value.text())).collect())
-    }
-}
-
 #[derive(Clone, Copy, Deserialize)]
 #[serde(try_from = "Value")]
 struct Seconds(u32);
@@ -338,7 +381,7 @@ impl TryFrom<Value> for Seconds {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "a script must be a string or an object with command")]
+#[serde(untagged)]
 enum RawScript {
     Text(String),
     Sized { command: String },
@@ -353,7 +396,7 @@ impl RawScript {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged, expecting = "a buildpack must be an object with url")]
+#[serde(untagged)]
 enum RawBuildpack {
     Text(String),
     Linked { url: String },
@@ -422,35 +465,47 @@ mod tests {
         let app = AppJson::parse(r#"{"formation": {"web": {"stop-timeout": 7}}}"#).unwrap();
         assert_eq!(app.ignored, ["formation.web.stop-timeout"]);
         let error = AppJson::parse(r#"{"formation": {"web": {"stop_timeout": "5m"}}}"#);
-        assert!(error.unwrap_err().reason.starts_with("stop_timeout must be a number"));
+        assert!(
+            error.unwrap_err().reason.starts_with("formation.web: stop_timeout must be a number")
+        );
     }
 
     #[test]
-    fn errors_include_the_line() {
+    fn mistakes_in_the_keys_of_heroku_are_only_listed() {
         for (text, want) in [
-            ("", "app.json, line 1: EOF while parsing a value"),
-            ("{\n  \"env\": {},\n}", "app.json, line 3: trailing comma"),
-            ("[]", "app.json, line 1: invalid type: sequence, expected an object"),
-            ("{\n\"env\": [1]\n}", "app.json, line 2: invalid type: sequence, expected a map"),
+            ("", "the whole file"),
+            ("{\n  \"env\": {},\n}", "the whole file"),
+            ("[]", "the whole file"),
+            (r#"{"env": []}"#, "env"),
+            (r#"{"env": {"A": {"generator": "uuid"}}}"#, "env.A"),
+            (r#"{"formation": [{"process": "web", "quantity": 1}]}"#, "formation"),
+            (r#"{"formation": {"web": 1}}"#, "formation.web"),
+            (r#"{"formation": {"web": {"quantity": -1}}}"#, "formation.web.quantity"),
+            (r#"{"scripts": {"postdeploy": ["a"], "test": 1}}"#, "scripts.postdeploy"),
+            (r#"{"buildpacks": {"url": "heroku/go"}}"#, "buildpacks"),
+            (r#"{"buildpacks": [{"name": "heroku/go"}]}"#, "buildpacks[0]"),
+            (r#"{"stack": "a", "stack": {"name": "heroku-24"}}"#, "stack"),
+        ] {
+            let invalid = AppJson::parse(text).unwrap().invalid;
+            assert_eq!(Vec::from_iter(invalid.iter().map(|(key, _)| key)), [want], "{text}");
+        }
+        let app = AppJson::parse(r#"{"env": {"A": [], "B": "1"}, "stack": "container"}"#).unwrap();
+        assert_eq!((app.env.len(), app.stack.as_deref()), (1, Some("container")));
+    }
+
+    #[test]
+    fn errors_in_our_own_keys_include_the_line_and_the_key() {
+        for (text, want) in [
+            ("{\n  \"volumes\": {},\n}", "app.json, line 3: trailing comma"),
+            ("{\n\"volumes\": [1]\n}", "app.json, line 2: volumes: invalid type: sequence"),
+            ("{\"routes\": [\n{\"host\": 1}]}", "app.json, line 2: routes: unknown field `host`"),
             (
-                "{\"env\": {\n\"A\": [],\n\"B\": 1}}",
-                "app.json, line 2: a variable must be a string or an object with value, \"generator\": \"secret\" or required",
-            ),
-            (
-                "{\"env\": {\n\"A\": []\n}}",
-                "app.json, line 2: a variable must be a string or an object with value, \"generator\": \"secret\" or required",
-            ),
-            ("{\"env\": {\n\"A=B\": 1}}", "app.json, line 2: invalid variable name \"A=B\""),
-            (
-                "{\n\n\"formation\": {\"web\": {\"quantity\": -1}}}",
-                "app.json, line 3: invalid value: integer `-1`, expected u32",
-            ),
-            (
-                "{\"scripts\": {\"postdeploy\": 1}}",
-                "app.json, line 1: a script must be a string or an object with command",
+                "{\n\n\"formation\": {\"web\": {\"limits\": 1}}}",
+                "app.json, line 3: formation.web.limits: invalid type: integer",
             ),
         ] {
-            assert_eq!(AppJson::parse(text).unwrap_err().to_string(), want, "{text}");
+            let error = AppJson::parse(text).unwrap_err().to_string();
+            assert!(error.starts_with(want), "{error}");
         }
     }
 

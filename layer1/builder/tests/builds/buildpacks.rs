@@ -332,8 +332,8 @@ async fn buildpacks_of_an_app_json_are_used() {
     let done = fixture.build(&[("app.json", two)]).await.ok();
     let (second, first) = (done.out.find("by the second"), done.out.find("by the first"));
     assert!(second.is_some() && second < first, "{}", done.out);
-    let (text, code) = fixture.build(&[("app.json", "{\n\"env\": 1}")]).await.failure();
-    let want = "app.json, line 2: invalid type: integer `1`, expected a map";
+    let (text, code) = fixture.build(&[("app.json", "{\n\"volumes\": 1}")]).await.failure();
+    let want = "app.json, line 2: volumes: invalid type: integer `1`, expected a map";
     assert_eq!((text.as_str(), code), (want, 1));
     fixture.stop().await;
 }

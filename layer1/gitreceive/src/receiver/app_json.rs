@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use controller_api::Release;
+use controller_api::{MAX_PROCESS_COUNT, Release, check_variable_name};
 use slug::{AppJson, Variable};
 
 use super::{Order, ReceiveError};
@@ -24,9 +24,34 @@ pub(super) fn read(
     env: &BTreeMap<String, String>,
 ) -> Result<AppJson, ReceiveError> {
     match source.read_text(env, FILE, MAX_LENGTH).map_err(ReceiveError::ReadAppJson)? {
-        Some(text) => Ok(AppJson::parse(&text)?),
+        Some(text) => Ok(without_refused_values(AppJson::parse(&text)?)),
         None => Ok(AppJson::default()),
     }
+}
+
+/// Lists as invalid the values of Heroku's keys for which the controller would refuse the whole build.
+fn without_refused_values(mut file: AppJson) -> AppJson {
+    let AppJson { env, formation, invalid, .. } = &mut file;
+    env.retain(|name, variable| {
+        let reason = if check_variable_name(name).is_err() {
+            "expected a name of letters, digits and _ that does not start with a digit"
+        } else if matches!(variable, Variable::Value(value) if value.contains('\0')) {
+            "the value contains NUL"
+        } else {
+            return true;
+        };
+        invalid.push((format!("env.{name}"), reason.to_owned()));
+        false
+    });
+    formation.retain(|name, count| {
+        let is_valid = *count <= MAX_PROCESS_COUNT;
+        if !is_valid {
+            let reason = format!("expected at most {MAX_PROCESS_COUNT}");
+            invalid.push((format!("formation.{name}.quantity"), reason));
+        }
+        is_valid
+    });
+    file
 }
 
 /// Adds the variables to the order that the app lacks. Returns lines for the person who pushes.
@@ -69,6 +94,13 @@ fn lines(file: &AppJson, missing: &[String], app: &str) -> Vec<String> {
     if !file.ignored.is_empty() {
         let ignored: Vec<String> = file.ignored.iter().map(|key| printable(key)).collect();
         lines.push(format!("       Ignoring unsupported keys in app.json: {}", ignored.join(", ")));
+    }
+    if !file.invalid.is_empty() {
+        let invalid = Vec::from_iter(file.invalid.iter().map(|(key, why)| described(key, why)));
+        lines.push(format!(
+            "-----> WARN: ignoring invalid parts of app.json: {}",
+            invalid.join(", ")
+        ));
     }
     if !missing.is_empty() {
         lines.push(format!(
@@ -139,6 +171,17 @@ mod tests {
         assert!(next.defaults.is_empty(), "{:?}", next.defaults);
         assert_eq!(next.env_on(Some(&old)), old.env);
         assert_eq!(next.meta[META_GIVEN], "KEY,MODE");
+    }
+
+    #[test]
+    fn invalid_values_are_named_and_left_out() {
+        let file = r#"{"stack": 1, "env": {"A-B": "1", "C": "2"}, "formation": {"web": {"quantity": 99999}}}"#;
+        let (file, mut order) = (without_refused_values(AppJson::parse(file).unwrap()), order());
+        let line = apply(&file, &mut order, None, "demo").concat();
+        for want in ["WARN", "stack (expected a string)", "env.A-B (", "formation.web.quantity ("] {
+            assert!(line.contains(want), "{line}");
+        }
+        assert_eq!((order.defaults.len(), file.formation.len()), (1, 0));
     }
 
     #[test]

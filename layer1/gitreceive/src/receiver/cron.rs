@@ -91,7 +91,7 @@ mod tests {
                 r#""schedule": "@daily", "concurrency_policy": "x""#,
                 "cron[0]: invalid concurrency_policy",
             ),
-            (r#""shedule": "@daily""#, "app.json, line 1: missing field `schedule`"),
+            (r#""shedule": "@daily""#, "app.json, line 1: cron: missing field `schedule`"),
         ] {
             let error = read(&format!(r#"{{"command": "a", {rest}}}"#)).unwrap_err();
             assert!(error.starts_with(want), "{error}");

@@ -95,11 +95,17 @@ async fn each_push_replaces_the_cron_entries_of_the_release() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_malformed_app_json_ends_the_push_before_the_build() {
     let (world, work) = World::with_repository().await;
-    work.write("app.json", "{\n  \"env\": {},\n}");
+    work.write("app.json", "{\n  \"volumes\": {},\n}");
     work.commit("two").await;
     let (accepted, said) = work.push(&world.url(), &["master"]).await;
     assert!(!accepted && said.contains("app.json, line 3: trailing comma"), "{said}");
     assert!(world.controller.state().builds.is_empty());
+
+    // A file with only Heroku's keys never does.
+    work.write("app.json", r#"{"formation": [{"process": "web", "quantity": 1}]}"#);
+    work.commit("three").await;
+    let (accepted, said) = work.push(&world.url(), &["master"]).await;
+    assert!(accepted && said.contains("app.json: formation (expected an object)"), "{said}");
     world.stop().await;
 }
 
