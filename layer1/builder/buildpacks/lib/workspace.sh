@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Apps that are members of a workspace. With PROJECT_PATH, the builder makes that directory the slug's root and leaves
-# the rest of the repository in $TMPDIR/repository. If the app needs the rest, the slug gets the whole repository
-# instead, and jobs start in the app's directory.
+# the rest of the repository in $TMPDIR/repository. If the app needs the rest or its lock file, the slug gets the whole
+# repository instead, and jobs start in the app's directory.
 
 # Prints the app's directory, given the slug's root.
 app_directory() {
@@ -26,7 +26,7 @@ restore_workspace() {
   case ${PROJECT_WORKSPACE:-} in
     true) reason='PROJECT_WORKSPACE is true' ;;
     false) reason= ;;
-    '') reason=$(python3 -I "$packs/lib/workspace.py" "$top" "$rest" "$project") ;;
+    '') reason=$(python3 -I "$packs/lib/workspace.py" "$top" "$rest" "$project" "${env_dir:-}") ;;
     *) fail "invalid PROJECT_WORKSPACE \"$PROJECT_WORKSPACE\": expected true or false" ;;
   esac
   if [ -z "$reason" ]; then

@@ -106,13 +106,79 @@ test_a_workspace_member_gets_its_siblings() {
   same "$("$packs/10-nodejs/lib/workspace.cjs" "$app" "$app/apps/api")" "$app/libs/b"$'\n'"$app/libs/a"
 }
 
-test_an_independent_member_stays_alone() {
-  put package.json '{"workspaces": ["api"]}'
+test_a_member_without_siblings_gets_the_lock_file() {
+  put pyproject.toml '[tool.uv.workspace]' 'members = ["backend"]'
+  put uv.lock ''
+  put backend/pyproject.toml '[project]' 'name = "app"'
+  build_member backend
+  contains "$(cat "$TMPDIR/output")" 'member of the workspace of uv.lock. Jobs start in /app/backend.'
+  same "$(value 04-python 'uv() { echo "$PWD $1 $2"; }; python=python; install_dependencies')" "$app/backend sync --frozen"
+}
+
+test_a_directory_outside_the_workspace_stays_alone() {
+  put package.json '{"workspaces": ["site"]}'
   put yarn.lock ''
   put api/package.json '{"dependencies": {"ms": "2"}}'
   build_member api
-  contains "$(cat "$TMPDIR/output")" 'Ignoring yarn.lock, which is outside PROJECT_PATH'
+  contains "$(cat "$TMPDIR/output")" 'Ignoring yarn.lock, which is outside PROJECT_PATH, because the app is not a member'
   same "$(ls -A)" package.json
+}
+
+# Prints how the directory `member` is built as apps/api of the repository `rest`.
+placement() { python3 "$packs/lib/workspace.py" member rest apps/api env 2>&1; }
+
+test_each_tool_decides_who_is_a_member() {
+  while IFS='|' read -r want lock file text; do
+    rm -rf member rest
+    put member/package.json '{}'
+    put member/pyproject.toml '[project]'
+    put member/Cargo.toml '[package]' 'name = "api"'
+    put rest/package.json '{}'
+    case $lock in
+      Cargo.lock) put "rest/$lock" '[[package]]' 'name = "api"' ;;
+      *) put "rest/$lock" 'importers:' '  apps/api: {}' ;;
+    esac
+    put "rest/$file" "$(printf '%b' "$text")"
+    contains "$file $text: $(placement)" "$want"
+  done <<'CASES'
+is a member|package-lock.json|package.json|{"workspaces": ["./apps/*/"]}
+is a member|yarn.lock|package.json|{"workspaces": {"packages": ["**"]}}
+not a member|package-lock.json|package.json|{"workspaces": ["*"]}
+not a member|package-lock.json|package.json|{"workspaces": ["apps/*", "!apps/api"]}
+is a member|pnpm-lock.yaml|pnpm-workspace.yaml|packages: [apps/*]
+is a member|uv.lock|pyproject.toml|[tool.uv]\nworkspace = { members = ["apps/*"] }
+not a member|uv.lock|pyproject.toml|[tool.uv.workspace]\nmembers = ["apps/*"]\nexclude = ["apps/a*"]
+not a member|uv.lock|pyproject.toml|[project]
+is a member|Cargo.lock|Cargo.toml|[workspace]\nmembers = ["apps/*"]
+not a member|Cargo.lock|Cargo.toml|[workspace]\nexclude = ["apps"]
+CASES
+}
+
+test_a_member_that_depends_on_its_place_is_not_moved() {
+  put rest/package.json '{"workspaces": ["apps/*"]}'
+  put rest/package-lock.json ''
+  put member/package.json '{"scripts": {"start": "node src/app/main.js"}}'
+  put env/URL 'https://example.com/app/'
+  contains "$(FLYNN_VOLUMES=$'/data\n/app/apps/api/data' placement)" 'is a member'
+  contains "$(FLYNN_VOLUMES=/app/data placement)" 'because a volume has a path in /app'
+  put member/.buildpacks heroku/nodejs https://git.example/nginx.git
+  contains "$(placement)" 'because a custom buildpack'
+  put env/DB 'sqlite:////app/db'
+  contains "$(placement)" 'because the variable DB has a path in /app'
+  put member/Procfile 'web: node /app/main.js'
+  contains "$(placement)" 'because Procfile has a path in /app'
+  put member/package-lock.json ''
+  same "$(placement)" ''
+}
+
+test_a_project_with_a_build_system_is_installed() {
+  install='uv() { echo "$*"; }; install_dependencies'
+  put pyproject.toml '[project]'
+  lacks "$(value 04-python "$install")" --editable
+  put pyproject.toml '[project]' '[build-system]'
+  contains "$(value 04-python "$install")" --editable
+  put pyproject.toml '[project]' '[build-system]' '[tool.uv]' 'package = false'
+  lacks "$(value 04-python "$install")" --editable
 }
 
 test_workspaces_of_all_languages_are_recognized() {

@@ -66,7 +66,8 @@ install_dependencies() {
     pylock.toml) uv pip install --no-config -r pylock.toml ;;
     pyproject.toml)
       uv pip install --no-config -r pyproject.toml
-      install_own_package ;;
+      # As with a lock file, uv's rule decides whether the project is a package.
+      if grep -qE '^(\[build-system\]|package *= *true)' pyproject.toml; then install_editable; else install_own_package; fi ;;
     setup.py) uv pip install --no-config . ;;
     *) echo 'No dependencies' ;;
   esac
@@ -77,6 +78,10 @@ install_dependencies() {
 # directory.
 install_own_package() {
   compgen -G 'src/*/*.py' >/dev/null || grep -qE '^\[(project|tool\.poetry)\.scripts' pyproject.toml || return 0
+  install_editable
+}
+
+install_editable() {
   if grep -qE '^(package-mode|package|distribution) *= *false' pyproject.toml; then return 0; fi
   forget_key
   uv pip install --no-config --no-deps --editable . ||
@@ -105,7 +110,11 @@ download_nltk_data() {
 }
 
 # Whether a dependency is fetched by ssh.
-needs_key() { grep -qsE 'git\+ssh://|ssh://|git@' requirements.txt pyproject.toml uv.lock poetry.lock Pipfile Pipfile.lock; }
+needs_key() {
+  local root
+  root=$(find_upwards test -f uv.lock)
+  grep -qsE 'git\+ssh://|ssh://|git@' requirements.txt pyproject.toml "${root:-.}/uv.lock" poetry.lock Pipfile Pipfile.lock
+}
 
 # During the build, /app and /runtimes are links. Tools resolve them and record paths that jobs do not have.
 relocate_venv() {
