@@ -151,8 +151,18 @@ test_ruby_is_compiled_from_verified_source() {
     ruby-3.4.10 https://cache.ruby-lang.org/pub/ruby/3.4/ruby-3.4.10.tar.gz 1 "$sum" 3 \
     ruby-3.4.9 https://cache.ruby-lang.org/pub/ruby/3.4/ruby-3.4.9.tar.gz 1 2 3 \
     ruby-3.4.11-rc1 https://cache.ruby-lang.org/pub/ruby/3.4/ruby-3.4.11-rc1.tar.gz 1 2 3 >"$www/ruby/index.txt"
-  contains "$(in_pack 02-ruby 'provide used ruby Ruby 3.4 ruby_official:maker')" 'status 0'
+  output=$(in_pack 02-ruby 'provide used ruby Ruby 3.4 ruby_official:maker')
+  contains "$output" 'status 0'
+  contains "$output" 'Ruby 3.4.10 will not have YJIT'
   test -d "$FLYNN_RUNTIMES/ruby/3.4.10-official/bin"
+}
+
+test_ruby_is_configured_with_rustc() {
+  put "$TMPDIR/debian/usr/bin/rustc" '#!/bin/sh' 'echo "rustc of Debian"'
+  chmod +x "$TMPDIR/debian/usr/bin/rustc"
+  debian='debian_open() { :; }; debian_closure() { echo "$2"; }; debian_unpack() { cp -r "$TMPDIR/debian" "$1"; }'
+  put "$www/ruby/index.txt" "ruby-3.4.1 x/ruby-3.4.1.tar.gz 1 $(archive "$www/ruby/3.4/ruby-3.4.1.tar.gz" configure 'echo "found $(rustc)"; exit 1') 3"
+  contains "$(in_pack 02-ruby "$debian; provide used ruby Ruby 3.4 ruby_official:maker")" 'found rustc of Debian'
 }
 
 test_a_failed_compilation_installs_nothing() {

@@ -62,6 +62,10 @@ ruby_official_find() {
 # The Ruby project publishes only source code.
 ruby_official_install() {
   unpack_verified "$(ruby_mirror)/${2%.*}/ruby-$2.tar.gz" "${3:-}" "$1.source"
+  # From Ruby 3.2 on, configure enables YJIT if it finds rustc.
+  if dpkg --compare-versions "$2" ge 3.2 && ! use_debian_rustc "$1.rust" >&2; then
+    echo "Cannot get rustc from Debian: Ruby $2 will not have YJIT"
+  fi
   echo "Compiling Ruby $2, which takes a few minutes in the first build"
   cd "$1.source"
   {
@@ -72,6 +76,16 @@ ruby_official_install() {
   # Before Ruby 3.1, this extension does not compile with OpenSSL 3, and make succeeds without it.
   [ -n "$(find "$1.staging" -name openssl.so)" ] || { echo "Ruby $2 does not support the stack's OpenSSL" >&2; return 1; }
   mv "$1.staging$place" "$1"
+}
+
+# Puts Debian's Rust compiler on PATH. It is unpacked into a temporary directory, because only this compilation needs it.
+use_debian_rustc() {
+  local packages libraries=$1/usr/lib/${arch_name[multiarch]}
+  debian_open "$stack_suite" || return
+  mapfile -t packages < <(debian_closure /var/lib/dpkg/status rustc)
+  debian_unpack "$1" "${packages[@]}"
+  LD_LIBRARY_PATH=$libraries "$1/usr/bin/rustc" --version || return
+  export PATH=$1/usr/bin:$PATH LD_LIBRARY_PATH=$libraries${LD_LIBRARY_PATH:+:$LD_LIBRARY_PATH}
 }
 
 ruby_conda_find() { conda_find ruby newest_of "$1"; }
