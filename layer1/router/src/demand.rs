@@ -1,5 +1,5 @@
 //! The demand for services, which the API streams to the controller, and the queue of requests that wait for a
-//! sleeping service.
+//! backend.
 //!
 //! Requests do no extra work for it: each stream samples the counts that admission keeps anyway. A request between
 //! two samples is not missed, because its permit marks the count as used.
@@ -87,6 +87,22 @@ impl Demand {
             self.enqueued.send_replace(());
         }
         Some([of_router, of_service])
+    }
+
+    /// Waits until requests wait for services that do not sleep, and returns those services.
+    pub(crate) async fn next_awaited(&self) -> Vec<Arc<Service>> {
+        let mut enqueued = self.enqueued.subscribe();
+        loop {
+            let mut awaited = Vec::new();
+            for (service, sleeps) in self.services().iter() {
+                if !sleeps && service.activity.waiting.count() > 0 {
+                    awaited.push(service.clone());
+                }
+            }
+            if !awaited.is_empty() || enqueued.changed().await.is_err() {
+                return awaited;
+            }
+        }
     }
 
     /// Streams reports until the router stops.

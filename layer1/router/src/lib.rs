@@ -29,6 +29,7 @@ mod listen;
 mod memory;
 #[cfg(test)]
 mod old_formats;
+mod outage;
 mod pool;
 mod proxy_protocol;
 mod server;
@@ -51,7 +52,7 @@ pub use limits::Limits;
 pub use router_api::{Network, ParseNetworkError};
 pub use server::{Deps, FromEnvError, StartError, start};
 pub use source::{
-    BackendSource, ControllerRoutes, Discovery, Following, Instance, Instances, Registration,
-    RouteSource, RouteUpdate, SourceError,
+    BackendSource, ControllerRoutes, Discovery, Expectation, Following, Instance, Instances,
+    LostJob, Registration, RouteSource, RouteUpdate, SourceError,
 };
 pub use sticky::CookieKey;

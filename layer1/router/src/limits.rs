@@ -40,7 +40,7 @@ pub struct Limits {
     pub backend_idle_timeout: Duration,
     /// For reading the rest of a request after its response, without which the client could lose the response.
     pub linger_timeout: Duration,
-    /// For a sleeping service to accept a request that waits for it.
+    /// For a service to accept a request that waits while it sleeps or its job is replaced.
     pub wake_timeout: Duration,
     /// The maximum size of a request's or response's head, and of each buffer of a connection or stream.
     pub head_bytes: usize,
@@ -60,9 +60,9 @@ pub struct Limits {
     pub requests_per_address: usize,
     /// Concurrent requests to one service.
     pub requests_per_service: usize,
-    /// Requests that wait for sleeping services. They also count as concurrent requests.
+    /// Requests that wait for a backend. They also count as concurrent requests.
     pub waiting: usize,
-    /// Requests that wait for one sleeping service.
+    /// Requests that wait for a backend of one service.
     pub waiting_per_service: usize,
     /// Idle connections to all backends.
     pub idle_backends: usize,

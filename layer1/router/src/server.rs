@@ -31,7 +31,7 @@ use crate::table::Tables;
 use crate::tcp::TcpRoutes;
 use crate::udp::UdpRoutes;
 use crate::worker::{self, Shared, Worker};
-use crate::{callers, listen, takeover};
+use crate::{callers, listen, outage, takeover};
 
 /// Interfaces to other components.
 #[derive(Clone, Debug)]
@@ -198,6 +198,7 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     }
     node.spawn("core", core.run(events, node.clone()));
     node.spawn_until_stop("routes", follow_routes(deps.routes.clone(), event_sender));
+    node.spawn_until_stop("outages", outage::keep_checking(demand.clone(), deps.routes.clone()));
     let (host, job) = (deps.host.clone(), deps.job.clone());
     node.spawn_until_stop("app-log", shared.app_log.clone().send(host, deps.backends.clone(), job));
     let health = shared.health.clone().refresh(deps.host.clone(), status_report.clone());

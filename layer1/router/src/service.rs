@@ -12,6 +12,7 @@ use tokio::sync::Notify;
 use crate::admission::Quota;
 use crate::demand::Activity;
 use crate::limits::ENCODERS_PER_SERVICE;
+use crate::outage::Outage;
 use crate::pool::{Pool, Protocol, Tick};
 
 /// For this many ticks a backend that could not be connected to is tried after all others. Its host may be
@@ -26,6 +27,7 @@ pub(crate) struct Service {
     /// Responses that are being compressed.
     pub(crate) encoders: Arc<Quota>,
     pub(crate) activity: Activity,
+    pub(crate) outage: Outage,
     backends: RwLock<Arc<Backends>>,
     failure_lines: FailureLines,
 }
@@ -73,6 +75,7 @@ impl Service {
             requests: Quota::new(most_requests),
             encoders: Quota::new(ENCODERS_PER_SERVICE),
             activity: Activity::default(),
+            outage: Outage::default(),
             backends: RwLock::default(),
             failure_lines: FailureLines::default(),
         }
@@ -96,6 +99,7 @@ impl Service {
     }
 
     pub(crate) fn set_backends(&self, backends: Backends) {
+        self.outage.listed(&self.backends(), &backends);
         *self.backends.write() = Arc::new(backends);
         self.activity.backends_changed.notify_waiters();
     }

@@ -14,6 +14,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::http::Hold;
 use crate::listen::{self, tune_client};
 use crate::pool::dial;
 use crate::service::RequestGuard;
@@ -198,7 +199,7 @@ impl TcpRoutes {
             }
         };
         let dialled = tokio::select! {
-            dialled = self.dial_any(&target) => dialled,
+            dialled = self.dial_or_wait(&target) => dialled,
             () = closed(&client) => return,
         };
         let Some((guard, backend)) = dialled else {
@@ -208,6 +209,20 @@ impl TcpRoutes {
         let guard = guard.into_tunnel();
         tunnel(client, backend).await;
         drop(guard);
+    }
+
+    /// Holds the client while the service's job is being replaced.
+    async fn dial_or_wait(&self, target: &Target) -> Option<(RequestGuard, TcpStream)> {
+        let mut hold = Hold::default();
+        loop {
+            if let Some(dialled) = self.dial_any(target).await {
+                target.service.outage.end();
+                return Some(dialled);
+            }
+            if !hold.wait_in_queue(&self.inner.shared, target, true).await.ok()? {
+                return None;
+            }
+        }
     }
 
     /// Connects to the first backend, in random order, that accepts.

@@ -31,7 +31,7 @@ pub struct DemandReport {
 #[serde(default)]
 pub struct ServiceDemand {
     pub service: String,
-    /// Whether the router holds requests for the service: one of its routes has `sleeps`.
+    /// Whether the router holds requests for the service however long it has had no job: one of its routes has `sleeps`.
     pub sleeps: bool,
     /// The mean number of concurrent requests in the last full interval, including waiting ones.
     pub concurrency: f64,

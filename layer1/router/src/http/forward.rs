@@ -59,7 +59,7 @@ async fn send(
     let mut hold = Hold::default();
     loop {
         let Some(guard) = search.next(token) else {
-            hold.wait(worker, target, failure).await?;
+            hold.wait(&worker.shared, target, failure).await?;
             failure = GatewayError::NoInstance;
             search =
                 BackendSearch::new(&target.service, target.leader, worker.seed(), worker.now());
@@ -78,6 +78,7 @@ async fn send(
         // Boxed, so that the futures of requests on idle connections do not grow.
         match Box::pin(connect(worker, backend, protocol)).await {
             Ok(sender) => {
+                target.service.outage.end();
                 let (sender, response) =
                     Box::pin(send_on_new(worker, backend, sender, *outgoing)).await?;
                 return Ok((guard, sender, response));

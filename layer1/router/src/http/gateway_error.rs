@@ -28,8 +28,8 @@ pub(crate) enum GatewayError {
     RouteTimeout(Duration),
     /// The request would exceed a limit of concurrent requests and tunnels.
     LimitReached(LimitReached),
-    /// A service that may sleep has this error, and the request cannot be held any longer.
-    NotWoken(Box<GatewayError>, HoldError),
+    /// The request was held after this error, and cannot be held any longer.
+    NotStarted(Box<GatewayError>, HoldError),
 }
 
 impl GatewayError {
@@ -42,7 +42,7 @@ impl GatewayError {
                 "The application did not return a valid response."
             }
             Self::Timeout(..) | Self::RouteTimeout(_) => "The application did not respond in time.",
-            Self::NotWoken(..) => "The application has not started yet.",
+            Self::NotStarted(..) => "The application has not started yet.",
             Self::LimitReached(_) => "There are too many requests at the moment.",
         }
     }
@@ -84,7 +84,7 @@ impl fmt::Display for ErrorText<'_> {
                     limit.as_secs()
                 )
             }
-            GatewayError::NotWoken(error, reason) => {
+            GatewayError::NotStarted(error, reason) => {
                 write!(f, "{}, and {reason}", ErrorText { error, service })
             }
             GatewayError::LimitReached(LimitReached::Address) => {

@@ -1,5 +1,5 @@
-//! Holds requests for a service that may sleep while none of its backends accepts a connection. Nothing of such a
-//! request has been sent, and its body stays unread, so any request can be held.
+//! Holds requests while none of a service's backends accepts a connection, if it may sleep or its job is being
+//! replaced. Nothing of such a request has been sent, and its body stays unread, so any request can be held.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::gateway_error::GatewayError;
 use crate::table::Target;
-use crate::worker::Worker;
+use crate::worker::Shared;
 
 /// The bounds of the pause before backends that are listed but refuse connections are tried again.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
@@ -30,7 +30,7 @@ pub(crate) enum HoldError {
 
 /// The time that one request may still wait, over all of its searches for a backend.
 #[derive(Debug, Default)]
-pub(super) struct Hold {
+pub(crate) struct Hold {
     deadline: Option<Instant>,
 }
 
@@ -39,36 +39,40 @@ impl Hold {
     /// future is dropped, which frees its place in the queue.
     pub(super) async fn wait(
         &mut self,
-        worker: &Worker,
+        shared: &Shared,
         target: &Target,
         failure: GatewayError,
     ) -> Result<(), GatewayError> {
-        if !target.sleeps {
-            return Err(failure);
-        }
         let was_refused = matches!(failure, GatewayError::Unreachable(..));
         // Boxed, so that the futures of other requests do not grow.
-        let waited = Box::pin(self.wait_in_queue(worker, target, was_refused)).await;
-        waited.map_err(|error| GatewayError::NotWoken(Box::new(failure), error))
+        match Box::pin(self.wait_in_queue(shared, target, was_refused)).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(failure),
+            Err(error) => Err(GatewayError::NotStarted(Box::new(failure), error)),
+        }
     }
 
-    async fn wait_in_queue(
+    /// Returns false if no backend is expected.
+    pub(crate) async fn wait_in_queue(
         &mut self,
-        worker: &Worker,
+        shared: &Shared,
         target: &Target,
         was_refused: bool,
-    ) -> Result<(), HoldError> {
-        let (demand, limit) = (&worker.shared.demand, worker.shared.limits.wake_timeout);
+    ) -> Result<bool, HoldError> {
+        let (demand, limit) = (&shared.demand, shared.limits.wake_timeout);
+        // It is created before the service's state is read, so that no change is missed.
+        let changed = target.service.activity.backends_changed.notified();
+        if !self.expects_backend(target, limit) {
+            return Ok(false);
+        }
         let now = Instant::now();
         let deadline = *self.deadline.get_or_insert(now + limit);
         if now >= deadline {
             return Err(HoldError::TimedOut(limit));
         }
-        // It is created before the list is read, so that no change is missed.
-        let changed = target.service.activity.backends_changed.notified();
         let has_backend = !target.service.backends().eligible(target.leader).is_empty();
         if has_backend && !was_refused {
-            return Ok(());
+            return Ok(true);
         }
         let _place = demand.enqueue(&target.service).ok_or(HoldError::QueueFull)?;
         // A job without a health check is listed before it listens, so the first retries come sooner.
@@ -76,9 +80,22 @@ impl Hold {
         let delay = (waited / 4).clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
         let retry = if has_backend { deadline.min(now + delay) } else { deadline };
         tokio::select! {
-            () = changed => Ok(()),
-            () = sleep_until(retry) => Ok(()),
+            () = changed => Ok(true),
+            () = sleep_until(retry) => Ok(true),
             () = demand.stopping.cancelled() => Err(HoldError::Stopping),
         }
+    }
+
+    /// No further request starts to wait once an outage has lasted for `limit`. The platform's own services are not
+    /// awaited: their clients retry, and the controller could not report on itself.
+    fn expects_backend(&self, target: &Target, limit: Duration) -> bool {
+        if target.sleeps {
+            return true;
+        }
+        if host_api::is_platform_service(&target.service.name) {
+            return false;
+        }
+        let since = target.service.outage.observe(&target.app);
+        since.is_some_and(|since| self.deadline.is_some() || since.elapsed() < limit)
     }
 }

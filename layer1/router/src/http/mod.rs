@@ -26,6 +26,7 @@ use http_body::Body as _;
 use hyper::body::Incoming;
 
 pub(crate) use body::ReplyBody;
+pub(crate) use hold::Hold;
 pub(crate) use reply::Pages;
 pub(crate) use request::convert;
 pub(crate) use request_body::{RequestBody, Upload};
@@ -131,7 +132,7 @@ async fn respond(
                 None => request_log::log_failure(worker, &target, &info, &failure),
             }
             let mut response = worker.shared.pages.unavailable(&info, failure.for_visitors());
-            if matches!(failure, GatewayError::NotWoken(..)) {
+            if matches!(failure, GatewayError::NotStarted(..)) {
                 response.headers_mut().insert(RETRY_AFTER, hold::RETRY_AFTER);
             }
             if is_upgrade {

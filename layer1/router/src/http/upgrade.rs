@@ -42,7 +42,7 @@ pub(super) async fn serve(
     let (guard, mut sender) = loop {
         match connect(worker, target, token.as_deref()).await {
             Ok(connected) => break connected,
-            Err(failure) => hold.wait(worker, target, failure).await?,
+            Err(failure) => hold.wait(&worker.shared, target, failure).await?,
         }
     };
     let outgoing = incoming.map(|body| RequestBody::client(body, worker, peer));
@@ -72,7 +72,10 @@ async fn connect(
     for backend in backends.in_turn(target.leader, token, worker.seed(), worker.now()) {
         let Some(guard) = RequestGuard::take(&backend) else { continue };
         match pool::connect(worker, &guard.backend, Protocol::Http1).await {
-            Ok(sender) => return Ok((guard, sender)),
+            Ok(sender) => {
+                target.service.outage.end();
+                return Ok((guard, sender));
+            }
             Err(error) => failure = GatewayError::Unreachable(backend, error),
         }
     }

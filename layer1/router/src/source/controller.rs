@@ -3,16 +3,21 @@
 
 use std::time::Duration;
 
-use controller_api::{Client, Event, EventFilter, EventType, EventsFrom};
-use kit_http::Request;
+use controller_api::{
+    AppState, Client, Event, EventFilter, EventType, EventsFrom, Job, JobState, ProblemKind,
+};
+use kit_http::{ClientError, Request};
 use router_api::Route;
 use serde_json::Value;
 use tokio::sync::mpsc;
 
-use super::{Following, RouteSource, RouteUpdate, SourceError};
+use super::{Expectation, Following, LostJob, RouteSource, RouteUpdate, SourceError};
 
 /// Time limit for reading the whole list.
 const LIST: Duration = Duration::from_secs(60);
+
+/// A job that runs out of memory after this many restarts is in a crash loop.
+const LOOP_RESTARTS: i32 = 2;
 
 #[derive(Clone, Debug)]
 pub struct ControllerRoutes {
@@ -60,9 +65,64 @@ impl ControllerRoutes {
     }
 }
 
+impl ControllerRoutes {
+    /// The ID of the route's app is tried first, because it is still valid after a rename.
+    async fn find_job(&self, lost: &LostJob) -> Result<Option<Job>, ClientError> {
+        for app in [&lost.route_app, &lost.app] {
+            if app.is_empty() {
+                continue;
+            }
+            match self.client.job(app, &lost.id).await {
+                Err(error) if error.is_not_found() => {}
+                found => return found.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    async fn is_replaced(&self, lost: &LostJob) -> Result<bool, ClientError> {
+        let Some(job) = self.find_job(lost).await? else { return Ok(false) };
+        let Some(app) = &job.app else { return Ok(false) };
+        // The count is zero in the middle of a deployment. It is read before and after the status, in case one begins
+        // or ends between the queries.
+        let was_desired = self.is_desired(app.as_str(), &job.process_type).await?;
+        let status = self.client.app_status(app.as_str()).await?;
+        if status.state == AppState::Deploying {
+            return Ok(true);
+        }
+        let has_problem = |kind: ProblemKind| {
+            status.problems.iter().any(|it| it.kind == kind && it.subject == job.process_type)
+        };
+        let is_failing = has_problem(ProblemKind::CrashLoop)
+            || (has_problem(ProblemKind::OutOfMemory) && job.restarts >= Some(LOOP_RESTARTS))
+            || (job.state == Some(JobState::Up) && job.unhealthy_reason().is_some());
+        if is_failing {
+            return Ok(false);
+        }
+        Ok(was_desired || self.is_desired(app.as_str(), &job.process_type).await?)
+    }
+
+    async fn is_desired(&self, app: &str, process_type: &str) -> Result<bool, ClientError> {
+        let formations = self.client.formations(app).await?;
+        let mut counts =
+            formations.iter().filter_map(|it| it.processes.as_ref()?.get(process_type));
+        Ok(counts.any(|count| *count > 0))
+    }
+}
+
 impl RouteSource for ControllerRoutes {
     fn follow(&self, updates: mpsc::Sender<RouteUpdate>) -> Following<'_> {
         Box::pin(async move { self.stream(&updates).await })
+    }
+
+    fn expects_replacement(&self, job: LostJob) -> Expectation<'_> {
+        Box::pin(async move {
+            match self.is_replaced(&job).await {
+                // The app has been deleted.
+                Err(error) if error.is_not_found() => Ok(false),
+                result => result.map_err(|error| SourceError::new("status of the app", error)),
+            }
+        })
     }
 }
 

@@ -18,10 +18,28 @@ pub use discovery::{Discovery, Registration};
 /// The future of a source, which resolves when its stream ends.
 pub type Following<'a> = Pin<Box<dyn Future<Output = Result<(), SourceError>> + Send + 'a>>;
 
+/// The future of [`RouteSource::expects_replacement`].
+pub type Expectation<'a> = Pin<Box<dyn Future<Output = Result<bool, SourceError>> + Send + 'a>>;
+
+/// The last job of a service that has no reachable backend.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostJob {
+    pub id: String,
+    /// The name that its app had when it started.
+    pub app: String,
+    /// The ID of the app whose route has a waiting request. This is usually the job's app.
+    pub route_app: String,
+}
+
 /// Where routes come from.
 pub trait RouteSource: Send + Sync + fmt::Debug {
     /// Sends the whole list first, then every change, until the stream ends.
     fn follow(&self, updates: mpsc::Sender<RouteUpdate>) -> Following<'_>;
+
+    /// Whether another job is about to take this one's place.
+    fn expects_replacement(&self, _job: LostJob) -> Expectation<'_> {
+        Box::pin(async { Ok(false) })
+    }
 }
 
 /// Where a service's backends come from.

@@ -19,6 +19,7 @@ mod prefixes;
 mod proxies;
 mod rate_limits;
 mod redirects;
+mod replacing;
 mod restart;
 mod router_lines;
 mod settings;

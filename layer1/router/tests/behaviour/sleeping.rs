@@ -16,14 +16,14 @@ fn sleeping(number: u32, domain: &str) -> Route {
     Route { sleeps: true, ..http_route(number, domain, "web") }
 }
 
-async fn send(addr: SocketAddr, request: &str) -> Connection {
+pub(crate) async fn send(addr: SocketAddr, request: &str) -> Connection {
     let mut connection = Connection::open(addr).await;
     connection.write(request.as_bytes()).await.unwrap();
     connection
 }
 
 /// Waits for a report in which the demand for `web` meets the condition.
-async fn reported(api: SocketAddr, what: &str, check: impl Fn(&ServiceDemand) -> bool) {
+pub(crate) async fn reported(api: SocketAddr, what: &str, check: impl Fn(&ServiceDemand) -> bool) {
     soon(what, async {
         let mut reports = DemandStream::open(&api.to_string()).await.unwrap();
         loop {

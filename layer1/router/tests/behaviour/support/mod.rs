@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use chrono::Utc;
 use kit_tasks::{Running, Tasks};
 use parking_lot::Mutex;
 use router::{
-    BackendSource, Config, CookieKey, Deps, Following, Instance, Instances, Limits, RouteSource,
-    RouteUpdate, SourceError,
+    BackendSource, Config, CookieKey, Deps, Expectation, Following, Instance, Instances, Limits,
+    LostJob, RouteSource, RouteUpdate, SourceError,
 };
 use router_api::Route;
 use tokio::sync::{mpsc, watch};
@@ -50,6 +51,8 @@ pub(crate) async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
 pub(crate) struct Sources {
     routes: watch::Sender<Option<Vec<Route>>>,
     services: Mutex<BTreeMap<String, watch::Sender<Option<Instances>>>>,
+    /// Whether lost jobs are about to be replaced.
+    pub(crate) replaces_jobs: AtomicBool,
 }
 
 impl Sources {
@@ -73,6 +76,10 @@ impl Sources {
 }
 
 impl RouteSource for Sources {
+    fn expects_replacement(&self, _job: LostJob) -> Expectation<'_> {
+        Box::pin(async { Ok(self.replaces_jobs.load(Ordering::SeqCst)) })
+    }
+
     fn follow(&self, updates: mpsc::Sender<RouteUpdate>) -> Following<'_> {
         let mut routes = self.routes.subscribe();
         routes.mark_changed();
