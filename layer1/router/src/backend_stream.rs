@@ -3,9 +3,14 @@
 //! response is still unread. Write errors are therefore reported only after everything was read.
 
 use std::io::{self, IoSlice};
+use std::os::fd::{AsRawFd as _, BorrowedFd, RawFd};
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
+use parking_lot::Mutex;
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
@@ -17,6 +22,40 @@ pub(crate) struct BackendStream {
     stream: TcpStream,
     state: State,
     first_byte: Option<oneshot::Sender<u8>>,
+    socket: SocketHandle,
+}
+
+/// Access to the socket of a connection that another task runs. It is empty once the connection is closed.
+#[derive(Clone, Debug)]
+pub(crate) struct SocketHandle(Arc<Mutex<Option<RawFd>>>);
+
+impl SocketHandle {
+    /// Whether the peer's kernel has yet to acknowledge some of what was written (`SIOCOUTQ` in tcp(7)).
+    #[expect(unsafe_code, reason = "no library in use has this ioctl")]
+    pub(crate) fn has_unacknowledged(&self) -> bool {
+        let socket = self.0.lock();
+        let Some(fd) = *socket else { return false };
+        let mut bytes: libc::c_int = 0;
+        // SAFETY: the lock keeps the socket open, and the kernel writes one integer.
+        let done = unsafe { libc::ioctl(fd, libc::TIOCOUTQ, &raw mut bytes) };
+        done == 0 && bytes > 0
+    }
+
+    /// Makes closing the connection discard its unacknowledged data. The kernel would keep retransmitting it.
+    #[expect(unsafe_code, reason = "the connection's task owns the socket")]
+    pub(crate) fn discard_on_close(&self) {
+        let socket = self.0.lock();
+        let Some(fd) = *socket else { return };
+        // SAFETY: the lock keeps the socket open.
+        let fd = unsafe { BorrowedFd::borrow_raw(fd) };
+        drop(SockRef::from(&fd).set_linger(Some(Duration::ZERO)));
+    }
+}
+
+impl Drop for BackendStream {
+    fn drop(&mut self) {
+        *self.socket.0.lock() = None;
+    }
 }
 
 #[derive(Debug)]
@@ -30,7 +69,12 @@ enum State {
 
 impl BackendStream {
     pub(crate) fn new(stream: TcpStream) -> Self {
-        Self { stream, state: State::Open, first_byte: None }
+        let socket = SocketHandle(Arc::new(Mutex::new(Some(stream.as_raw_fd()))));
+        Self { stream, state: State::Open, first_byte: None, socket }
+    }
+
+    pub(crate) fn socket(&self) -> SocketHandle {
+        self.socket.clone()
     }
 
     /// Receives the first byte that the backend sends; an error if it closes the connection before.

@@ -22,6 +22,8 @@ pub struct Limits {
     /// For a backend to acknowledge data. It is exceeded if the host is down, or if the program reads nothing of
     /// a body that is larger than all buffers. The kernel of the host acknowledges requests to busy programs.
     pub backend_write_timeout: Duration,
+    /// For a backend's host to acknowledge a request that can be repeated on another backend.
+    pub acknowledgement_timeout: Duration,
     /// For a client to acknowledge data: it is unreachable, or does not read its response.
     pub client_write_timeout: Duration,
     /// The same while the router's memory is nearly used up.
@@ -78,6 +80,8 @@ impl Limits {
         Self {
             connect_timeout: Duration::from_secs(1),
             response_head_timeout: Duration::from_secs(600),
+            // Allows three retransmissions, after 0.2, 0.6 and 1.4 s.
+            acknowledgement_timeout: Duration::from_secs(2),
             // As nginx (proxy_send_timeout, send_timeout).
             backend_write_timeout: Duration::from_secs(60),
             client_write_timeout: Duration::from_secs(60),

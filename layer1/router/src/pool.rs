@@ -17,7 +17,7 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::admission::{Permit, Quota};
-use crate::backend_stream::BackendStream;
+use crate::backend_stream::{BackendStream, SocketHandle};
 use crate::http::{RequestBody, Upload, convert};
 use crate::listen::{set_write_timeout, tune_backend};
 use crate::service::Backend;
@@ -41,6 +41,7 @@ pub(crate) enum Sender {
     Http1 {
         requests: http1::SendRequest<RequestBody>,
         connection: AbortHandle,
+        socket: SocketHandle,
     },
     Http2 {
         requests: http2::SendRequest<RequestBody>,
@@ -48,6 +49,7 @@ pub(crate) enum Sender {
         upload: Weak<Upload>,
         /// Closes the connection when it is dropped.
         _open: DropGuard,
+        socket: SocketHandle,
     },
 }
 
@@ -82,6 +84,11 @@ impl Sender {
         }
     }
 
+    pub(crate) fn socket(&self) -> SocketHandle {
+        let (Self::Http1 { socket, .. } | Self::Http2 { socket, .. }) = self;
+        socket.clone()
+    }
+
     fn prepare(&mut self, request: &mut Request<RequestBody>) {
         convert(request, self.protocol());
         if let Self::Http2 { upload, .. } = self {
@@ -106,7 +113,7 @@ impl Sender {
         }
     }
 
-    fn close(self) {
+    pub(crate) fn close(self) {
         if let Self::Http1 { connection, .. } = self {
             connection.abort();
         }
@@ -178,6 +185,13 @@ impl Pool {
         }
     }
 
+    /// Closes the idle connections of all workers.
+    pub(crate) fn clear(&self) {
+        for idle_of in &self.idle {
+            idle_of.lock().clear();
+        }
+    }
+
     fn idle_of(&self, worker: usize) -> Option<parking_lot::MutexGuard<'_, Vec<IdleConnection>>> {
         Some(self.idle.get(worker)?.lock())
     }
@@ -201,12 +215,14 @@ pub(crate) async fn connect(
         return Ok(sender);
     }
     let limits = &worker.shared.limits;
+    let stream = dial_http(worker, backend).await?;
+    let socket = stream.socket();
     let (requests, connection) = http1::Builder::new()
         .title_case_headers(true)
         .max_header_size(limits.head_bytes)
         .max_headers(limits.head_lines)
         .max_buf_size(limits.head_bytes)
-        .handshake(TokioIo::new(dial_http(worker, backend).await?))
+        .handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;
     let connection = worker.backends.spawn(async move {
@@ -214,13 +230,14 @@ pub(crate) async fn connect(
             tracing::trace!(%error, "backend connection ended");
         }
     });
-    Ok(Sender::Http1 { requests, connection: connection.abort_handle() })
+    Ok(Sender::Http1 { requests, connection: connection.abort_handle(), socket })
 }
 
 /// None if the backend does not speak HTTP/2. Until it has shown that it does, it receives nothing that comes
 /// from a client: a server of HTTP/1.1 could take the body for another request.
 async fn connect_http2(worker: &Arc<Worker>, backend: &Backend) -> io::Result<Option<Sender>> {
     let mut stream = dial_http(worker, backend).await?;
+    let socket = stream.socket();
     let limits = &worker.shared.limits;
     let (first_byte, open) = (stream.first_byte(), CancellationToken::new());
     let executor = ConnectionTasks { worker: worker.clone(), open: open.clone() };
@@ -234,7 +251,7 @@ async fn connect_http2(worker: &Arc<Worker>, backend: &Backend) -> io::Result<Op
         .await
         .map_err(io::Error::other)?;
     executor.execute(connection);
-    let sender = Sender::Http2 { requests, upload: Weak::new(), _open: open.drop_guard() };
+    let sender = Sender::Http2 { requests, upload: Weak::new(), _open: open.drop_guard(), socket };
     match tokio::time::timeout(limits.http2_timeout, first_byte).await {
         Ok(Ok(FIRST_BYTE_OF_SETTINGS)) => Ok(Some(sender)),
         Ok(Ok(_)) => {

@@ -1,8 +1,10 @@
 //! Forwards requests. Backends are tried until one accepts a connection; only that one receives the request.
 //! If an idle connection turns out to be closed, a new one to the same backend is used, provided that nothing
-//! was sent or that the request may be repeated.
+//! was sent or that the request may be repeated. Such a request also moves to another backend if the host of
+//! the first one does not acknowledge it.
 
-use std::pin::pin;
+use std::io;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use ::http::{HeaderMap, Method, Request, Response, Uri, Version};
@@ -13,6 +15,7 @@ use super::gateway_error::GatewayError;
 use super::hold::Hold;
 use super::request_body::{RequestBody, Upload, in_time};
 use super::{prefix, request};
+use crate::backend_stream::SocketHandle;
 use crate::connection::Peer;
 use crate::pool::{Protocol, Sender, connect};
 use crate::service::{Backend, BackendSearch, RequestGuard};
@@ -23,6 +26,9 @@ use crate::worker::Worker;
 /// Requests that must not be repeated use only idle connections that were used within this many ticks: a
 /// backend that closes idle connections may be closing an older one right now.
 const REUSE_TICKS: u64 = 1;
+
+/// How often an unacknowledged request moves to another backend.
+const MAX_MOVES: u8 = 3;
 
 /// Forwards a request that does not ask for an upgrade.
 pub(super) async fn serve(
@@ -53,38 +59,48 @@ async fn send(
     token: Option<&str>,
     (mut outgoing, protocol): (Box<Request<RequestBody>>, Protocol),
 ) -> Result<Sent, GatewayError> {
-    let mut failure = GatewayError::NoInstance;
-    let mut search =
-        BackendSearch::new(&target.service, target.leader, worker.seed(), worker.now());
-    let mut hold = Hold::default();
+    let new_search =
+        || BackendSearch::new(&target.service, target.leader, worker.seed(), worker.now());
+    let (mut failure, mut search) = (GatewayError::NoInstance, new_search());
+    let (mut hold, mut moves) = (Hold::default(), 0);
     loop {
         let Some(guard) = search.next(token) else {
             hold.wait(&worker.shared, target, failure).await?;
-            failure = GatewayError::NoInstance;
-            search =
-                BackendSearch::new(&target.service, target.leader, worker.seed(), worker.now());
+            (failure, search) = (GatewayError::NoInstance, new_search());
             continue;
         };
         let backend = &guard.backend;
-        if !target.disable_keep_alives
-            && let Some(sender) = kept(worker, backend, (&outgoing, protocol))
-        {
-            match send_on_idle(worker, backend, sender, outgoing).await {
+        let attempt = Attempt { worker, target, backend, may_move: moves < MAX_MOVES };
+        let mut idle = match target.disable_keep_alives {
+            true => None,
+            false => kept(worker, backend, (&outgoing, protocol)),
+        };
+        let error = loop {
+            let is_reused = idle.is_some();
+            let sender = match idle.take() {
+                Some(sender) => sender,
+                // Boxed, so that the futures of requests on idle connections do not grow.
+                None => match Box::pin(connect(worker, backend, protocol)).await {
+                    Ok(sender) => {
+                        target.service.outage.end();
+                        sender
+                    }
+                    Err(error) => break error,
+                },
+            };
+            match attempt.send(sender, is_reused, outgoing).await {
                 Ok((sender, response)) => return Ok((guard, sender, response)),
-                Err(ReuseError::Final(failure)) => return Err(failure),
-                Err(ReuseError::Retry(request)) => outgoing = request,
+                Err(SendError::Final(failure)) => return Err(failure),
+                Err(SendError::Closed(request)) => outgoing = request,
+                Err(SendError::Unacknowledged(request)) => {
+                    backend.avoid(worker.now());
+                    backend.pool.clear();
+                    (outgoing, moves, search) = (request, moves + 1, new_search());
+                    break io::Error::from(io::ErrorKind::TimedOut);
+                }
             }
-        }
-        // Boxed, so that the futures of requests on idle connections do not grow.
-        match Box::pin(connect(worker, backend, protocol)).await {
-            Ok(sender) => {
-                target.service.outage.end();
-                let (sender, response) =
-                    Box::pin(send_on_new(worker, backend, sender, *outgoing)).await?;
-                return Ok((guard, sender, response));
-            }
-            Err(error) => failure = GatewayError::Unreachable(backend.clone(), error),
-        }
+        };
+        failure = GatewayError::Unreachable(backend.clone(), error);
     }
 }
 
@@ -106,47 +122,90 @@ fn is_repeatable(request: &Request<RequestBody>) -> bool {
     request.body().is_none() && idempotent.contains(request.method())
 }
 
-/// The result of a request on an idle connection that returned no response.
-enum ReuseError {
-    /// The connection was closed: the request can be sent on a new one.
-    Retry(Box<Request<RequestBody>>),
+/// Why a request on one connection returned no response.
+enum SendError {
+    /// An idle connection was closed: the request can be sent on a new one.
+    Closed(Box<Request<RequestBody>>),
+    /// The backend's host seems to be down: the request can be sent to another backend.
+    Unacknowledged(Box<Request<RequestBody>>),
     Final(GatewayError),
 }
 
-async fn send_on_idle(
-    worker: &Worker,
-    backend: &Arc<Backend>,
-    mut sender: Sender,
-    outgoing: Box<Request<RequestBody>>,
-) -> Result<(Sender, Response<Incoming>), ReuseError> {
-    let copy = is_repeatable(&outgoing).then(|| RepeatableHead::of(&outgoing));
-    let (upload, protocol) = (outgoing.body().upload(), sender.protocol());
-    let response = {
-        let response = pin!(sender.try_send(outgoing));
-        in_time(worker, (backend, protocol), upload.as_deref(), response).await
-    };
-    let mut error = match response.map_err(ReuseError::Final)? {
-        Ok(response) => return Ok((sender, response)),
-        Err(error) => error,
-    };
-    let unsent = error.take_message().or_else(|| copy.map(RepeatableHead::request));
-    match unsent {
-        Some(request) => Err(ReuseError::Retry(Box::new(request))),
-        None => Err(ReuseError::Final(failure(error.error(), backend, upload.as_deref()))),
-    }
+/// One request at one backend.
+struct Attempt<'a> {
+    worker: &'a Worker,
+    target: &'a Target,
+    backend: &'a Arc<Backend>,
+    may_move: bool,
 }
 
-async fn send_on_new(
-    worker: &Worker,
-    backend: &Arc<Backend>,
-    mut sender: Sender,
-    outgoing: Request<RequestBody>,
-) -> Result<(Sender, Response<Incoming>), GatewayError> {
-    let (upload, protocol) = (outgoing.body().upload(), sender.protocol());
-    let response = sender.send(outgoing);
-    match in_time(worker, (backend, protocol), upload.as_deref(), response).await? {
-        Ok(response) => Ok((sender, response)),
-        Err(error) => Err(failure(&error, backend, upload.as_deref())),
+impl Attempt<'_> {
+    async fn send(
+        &self,
+        mut sender: Sender,
+        is_reused: bool,
+        outgoing: Box<Request<RequestBody>>,
+    ) -> Result<(Sender, Response<Incoming>), SendError> {
+        let copy = is_repeatable(&outgoing).then(|| RepeatableHead::of(&outgoing));
+        let (upload, protocol) = (outgoing.body().upload(), sender.protocol());
+        let socket = sender.socket();
+        let response = {
+            let response = pin!(sender.try_send(outgoing));
+            if copy.is_some() && self.may_move {
+                self.unless_lost(&socket, response).await
+            } else {
+                let backend = (self.backend, protocol);
+                in_time(self.worker, backend, upload.as_deref(), response).await.map(Some)
+            }
+        };
+        let mut error = match response.map_err(SendError::Final)? {
+            Some(Ok(response)) => return Ok((sender, response)),
+            Some(Err(error)) => error,
+            None => {
+                sender.close();
+                return Err(match copy {
+                    Some(head) => SendError::Unacknowledged(Box::new(head.request())),
+                    None => SendError::Final(GatewayError::ConnectionClosed(self.backend.clone())),
+                });
+            }
+        };
+        let unsent = error.take_message().or_else(|| copy.map(RepeatableHead::request));
+        match unsent.filter(|_| is_reused) {
+            Some(request) => Err(SendError::Closed(Box::new(request))),
+            None => Err(SendError::Final(failure(error.error(), self.backend, upload.as_deref()))),
+        }
+    }
+
+    /// Waits for the response to a request without a body. Returns `None` if the request stays unacknowledged while
+    /// there is another backend. A slow app is not affected, because its host's kernel acknowledges the request.
+    async fn unless_lost<T>(
+        &self,
+        socket: &SocketHandle,
+        mut response: Pin<&mut impl Future<Output = T>>,
+    ) -> Result<Option<T>, GatewayError> {
+        let limits = &self.worker.shared.limits;
+        let mut rest = limits.response_head_timeout;
+        loop {
+            let wait = rest.min(limits.acknowledgement_timeout);
+            if let Ok(response) = tokio::time::timeout(wait, response.as_mut()).await {
+                return Ok(Some(response));
+            }
+            rest -= wait;
+            if rest.is_zero() {
+                let limit = limits.response_head_timeout;
+                return Err(GatewayError::Timeout(self.backend.clone(), limit));
+            }
+            if socket.has_unacknowledged() && self.has_other_backend() {
+                socket.discard_on_close();
+                return Ok(None);
+            }
+        }
+    }
+
+    fn has_other_backend(&self) -> bool {
+        let backends = self.target.service.backends();
+        let eligible = backends.eligible(self.target.leader);
+        eligible.iter().any(|other| !Arc::ptr_eq(other, self.backend))
     }
 }
 

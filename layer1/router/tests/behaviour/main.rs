@@ -14,6 +14,7 @@ mod grpc;
 mod guards;
 mod health;
 mod limits;
+mod lost_host;
 mod maintenance;
 mod prefixes;
 mod proxies;
