@@ -5,7 +5,7 @@ mod encoder;
 
 use ::http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
-    CONTENT_TYPE, ETAG, IF_MATCH, IF_NONE_MATCH, RANGE, VARY,
+    CONTENT_TYPE, ETAG, IF_NONE_MATCH, RANGE, VARY,
 };
 use ::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version};
 use http_body::Body as _;
@@ -42,9 +42,12 @@ impl Negotiation {
         let headers = request.headers_mut();
         // Ranges are those of the app's bytes, which cannot continue a compressed response. So its tag must not match,
         // neither here nor in `If-Range`.
-        if headers.contains_key(IF_MATCH) && !headers.contains_key(RANGE) {
-            for coding in Coding::ALL {
-                remove_suffix(headers, &IF_MATCH, coding);
+        if !headers.contains_key(RANGE) {
+            for name in Vec::from_iter(headers.keys().filter(|name| is_precondition(name)).cloned())
+            {
+                for coding in Coding::ALL {
+                    remove_suffix(headers, &name, coding);
+                }
             }
         }
         let accepted = headers.get(ACCEPT_ENCODING).map(|_| lines(headers, &ACCEPT_ENCODING));
@@ -107,6 +110,13 @@ impl Negotiation {
             describe_compressed(headers, coding);
         }
     }
+}
+
+/// Whether a header compares entity tags to guard a change: `If-Match`, WebDAV's `If` (RFC 4918, 10.4), or one about
+/// another resource, such as `X-Amz-Copy-Source-If-Match`.
+fn is_precondition(name: &HeaderName) -> bool {
+    let name = name.as_str();
+    name == "if" || name.ends_with("if-match") || name.ends_with("-if-none-match")
 }
 
 fn describe_compressed(headers: &mut HeaderMap, coding: Coding) {

@@ -181,6 +181,22 @@ async fn conditional_requests_work_with_the_compressed_etag() {
 }
 
 #[tokio::test]
+async fn webdav_and_copy_conditions_get_the_apps_etags() {
+    let backend = Backend::echo().await;
+    let router = start(&backend).await;
+    for (name, sent) in [
+        ("If", r#"</a> (<urn:uuid:1> ["a-flynn-gzip"]) (Not ["b-flynn-br"])"#),
+        ("X-Amz-Copy-Source-If-Match", r#""a-flynn-gzip""#),
+        ("X-Ms-Source-If-None-Match", r#""b-flynn-br""#),
+    ] {
+        let mut connection = send(router.http(), "COPY /a", &format!("{name}: {sent}")).await;
+        let received = Head { text: connection.answer().await.text().to_owned() };
+        let own = sent.replace("-flynn-gzip", "").replace("-flynn-br", "");
+        assert_eq!(received.header(name), Some(own));
+    }
+}
+
+#[tokio::test]
 async fn a_stream_is_flushed_and_a_truncated_one_gets_no_end() {
     let (close, closing) = watch::channel(());
     let backend = Backend::script(move |mut connection| {
