@@ -44,6 +44,8 @@ pub(crate) struct Activity {
     /// When a report last found that the service was used.
     last_used: Mutex<Instant>,
     pub(crate) backends_changed: Notify,
+    /// Describes the first request in the queue. Cleared when the backends change.
+    pub(crate) first_waiting: Mutex<Option<String>>,
 }
 
 impl Default for Activity {
@@ -52,7 +54,14 @@ impl Default for Activity {
             waiting: Quota::new(usize::MAX),
             last_used: Mutex::new(Instant::now()),
             backends_changed: Notify::new(),
+            first_waiting: Mutex::default(),
         }
+    }
+}
+
+impl Activity {
+    pub(crate) fn is_queue_empty(&self) -> bool {
+        self.waiting.count() == 0
     }
 }
 
@@ -195,6 +204,12 @@ impl Sampler {
                     sleeps: *sleeps,
                     concurrency: concurrency.unwrap_or_default(),
                     waiting: waiting as u64,
+                    first_waiting: service
+                        .activity
+                        .first_waiting
+                        .lock()
+                        .clone()
+                        .filter(|_| waiting > 0),
                     idle_millis: u64::try_from(idle_time(service).as_millis()).unwrap_or(u64::MAX),
                 });
             }

@@ -101,6 +101,7 @@ impl Service {
     pub(crate) fn set_backends(&self, backends: Backends) {
         self.outage.listed(&self.backends(), &backends);
         *self.backends.write() = Arc::new(backends);
+        *self.activity.first_waiting.lock() = None;
         self.activity.backends_changed.notify_waiters();
     }
 }

@@ -101,10 +101,13 @@ async fn a_sleeping_app_keeps_its_quota_and_wakes_for_a_request() {
     assert_eq!(cluster.api().quota("default").await.unwrap().usage.memory, 1 << 30);
 
     cluster.put("/teams/default/quota", r#"{"memory": 1000}"#).await.ok();
+    demand.lock().first_waiting = Some(r#"GET "/cart" from 192.0.2.7"#.to_owned());
     demand.lock().waiting = 200;
     wait_for_jobs(&cluster, 1).await;
-    let expected =
-        ["web is waking up: 200 requests are waiting", "web is going to sleep: no requests for 1h"];
+    let expected = [
+        r#"web is waking up: 200 requests are waiting (GET "/cart" from 192.0.2.7)"#,
+        "web is going to sleep: no requests for 1h",
+    ];
     assert_eq!(decisions(&cluster).await, expected);
 
     scale(&cluster, 0).await;

@@ -37,6 +37,9 @@ pub struct ServiceDemand {
     pub concurrency: f64,
     /// The requests that are now waiting for a backend.
     pub waiting: u64,
+    /// The request that was the first to wait for a sleeping service, as text for a log: `GET "/path" from ADDRESS`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_waiting: Option<String>,
     /// The time since the last request ended, or since the router began to serve the service. It is 0 during a
     /// request, and may be too low but never too high.
     pub idle_millis: u64,

@@ -138,7 +138,7 @@ pub(super) fn is_https(peer: &Peer, headers: &HeaderMap) -> bool {
 }
 
 /// The client's address: behind trusted proxies, the last one that is none of theirs.
-fn client(worker: &Worker, peer: &Peer, headers: &HeaderMap) -> IpAddr {
+pub(super) fn client(worker: &Worker, peer: &Peer, headers: &HeaderMap) -> IpAddr {
     if !peer.is_trusted() {
         return peer.addr;
     }

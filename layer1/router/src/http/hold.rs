@@ -1,12 +1,14 @@
 //! Holds requests while none of a service's backends accepts a connection, if it may sleep or its job is being
 //! replaced. Nothing of such a request has been sent, and its body stays unread, so any request can be held.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ::http::HeaderValue;
 use tokio::time::{Instant, sleep_until};
 
 use super::gateway_error::GatewayError;
+use super::request_log::RequestInfo;
 use crate::table::Target;
 use crate::worker::Shared;
 
@@ -16,6 +18,20 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Seconds after which a client should retry a request that could not be held any longer.
 pub(super) const RETRY_AFTER: HeaderValue = HeaderValue::from_static("5");
+
+/// The bytes of a method or path that the line about a wake shows.
+const MAX_SHOWN: usize = 200;
+
+/// Records the request if it is about to wake its service. Its query is left out, since that may contain secrets.
+pub(super) fn record_wake(target: &Target, info: &RequestInfo, client: impl FnOnce() -> IpAddr) {
+    let service = &target.service;
+    if target.sleeps && service.activity.is_queue_empty() && service.backends().all.is_empty() {
+        let [method, path] = [info.method.as_str(), info.uri.path()]
+            .map(|text| &text[..text.floor_char_boundary(MAX_SHOWN)]);
+        let request = format!("{method} {path:?} from {}", client());
+        *service.activity.first_waiting.lock() = Some(request);
+    }
+}
 
 /// Why a request is not held any longer.
 #[derive(Debug, thiserror::Error)]

@@ -108,6 +108,7 @@ async fn respond(
         counted.set_status(response.status());
         return router_line::attach(line, response.map(|body| body.with_log_entry(entry)));
     }
+    hold::record_wake(&target, &info, || access::client(worker, peer, request.headers()));
     let negotiation = (target.compress && !is_upgrade).then(|| Negotiation::start(&mut request));
     let response = match answer(worker, peer, (&target, is_upgrade), request).await {
         Ok((mut response, permits)) => {

@@ -180,3 +180,22 @@ async fn a_restarted_router_holds_requests_without_the_controller() {
         assert_eq!((answer.status, answer.header("retry-after").as_deref()), (503, Some("5")));
     }
 }
+
+#[tokio::test]
+async fn the_request_that_wakes_a_service_is_reported_as_text_without_its_query() {
+    let router = Router::start_with(|config| {
+        config.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
+    })
+    .await;
+    router.route_to(sleeping(1, "h"), &[]).await;
+    let head =
+        "GET /a%0A\\b?token=secret HTTP/1.1\r\nHost: h\r\nX-Forwarded-For: 192.0.2.7\r\n\r\n";
+    let _first = send(router.http(), head).await;
+    reported(router.api(), "the first request", |web| web.waiting == 1).await;
+    let _second = send(router.http(), GET).await;
+    let cause = r#"GET "/a%0A\\b" from 192.0.2.7"#;
+    reported(router.api(), "the cause", |web| {
+        web.waiting == 2 && web.first_waiting.as_deref() == Some(cause)
+    })
+    .await;
+}

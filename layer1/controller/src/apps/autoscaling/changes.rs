@@ -57,17 +57,19 @@ pub(crate) async fn keep_stopped(change: &Change<'_>, processes: &[Process]) -> 
     Ok(())
 }
 
-/// Wakes a process type. Several workers may do so at once.
+/// Wakes a process type. Several workers may do so at once. `request` describes the first one that waits.
 pub(crate) async fn wake_for(
     pool: &Pool,
     app: &AppId,
     name: &str,
     reason: WakeReason,
+    request: Option<String>,
 ) -> Result<()> {
+    let request = request.map(|request| format!(" ({request})")).unwrap_or_default();
     let reason = match reason {
         WakeReason::Requests { waiting: 0 } => "a request has arrived".to_owned(),
-        WakeReason::Requests { waiting: 1 } => "1 request is waiting".to_owned(),
-        WakeReason::Requests { waiting } => format!("{waiting} requests are waiting"),
+        WakeReason::Requests { waiting: 1 } => format!("1 request is waiting{request}"),
+        WakeReason::Requests { waiting } => format!("{waiting} requests are waiting{request}"),
         WakeReason::Deployment => "the app is being deployed".to_owned(),
         WakeReason::Policy => "requests could no longer wake it".to_owned(),
     };
@@ -79,9 +81,14 @@ pub(crate) async fn wake_for(
 }
 
 /// Carries out a decision about `seen`, unless a user or another worker has changed the process type since.
-pub(crate) async fn apply(pool: &Pool, seen: &Process, decision: Decision) -> Result<()> {
+pub(crate) async fn apply(
+    pool: &Pool,
+    seen: &Process,
+    decision: Decision,
+    request: Option<String>,
+) -> Result<()> {
     if let Decision::Wake(reason) = decision {
-        return wake_for(pool, &seen.app, &seen.name, reason).await;
+        return wake_for(pool, &seen.app, &seen.name, reason, request).await;
     }
     let mut client = pool.client().await?;
     let mut change = Change::begin(&mut client).await?;

@@ -118,7 +118,8 @@ impl Autoscaler {
         for (process, decision) in changed {
             let done = match decision {
                 Some(decision) if process.services_to_hold() == process.held => {
-                    changes::apply(&self.pool, process, decision).await
+                    let request = memory.routers.first_waiting(&process.routed);
+                    changes::apply(&self.pool, process, decision, request).await
                 }
                 // A decision is made again once the routes are up to date.
                 Some(_) | None => changes::update_routes(&self.pool, process).await,
@@ -134,19 +135,20 @@ impl Autoscaler {
 async fn keep_waking(pool: Pool, routers: Routers) {
     loop {
         let waiting = routers.next_waiting().await;
-        if let Err(error) = wake(&pool, &waiting).await {
+        if let Err(error) = wake(&pool, &routers, &waiting).await {
             tracing::warn!(?error, "cannot wake the apps that requests are waiting for, retrying");
         }
     }
 }
 
-async fn wake(pool: &Pool, waiting: &BTreeMap<String, u64>) -> Result<()> {
+async fn wake(pool: &Pool, routers: &Routers, waiting: &BTreeMap<String, u64>) -> Result<()> {
     let services: Vec<&str> = waiting.keys().map(String::as_str).collect();
     let sleeping = store::scaling::sleeping_for(&pool.client().await?, &services).await?;
     let mut result = Ok(());
     for (app, name, service) in sleeping {
         let reason = WakeReason::Requests { waiting: waiting.get(&service).copied().unwrap_or(0) };
-        let woken = changes::wake_for(pool, &app, &name, reason).await;
+        let request = routers.first_waiting(&[service]);
+        let woken = changes::wake_for(pool, &app, &name, reason, request).await;
         result = result.and(woken);
     }
     result

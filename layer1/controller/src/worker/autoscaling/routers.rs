@@ -36,6 +36,8 @@ struct State {
 struct Received {
     at: Instant,
     services: BTreeMap<String, Report>,
+    /// By service, the description of the first request that waits.
+    first_waiting: BTreeMap<String, String>,
 }
 
 impl State {
@@ -85,6 +87,15 @@ impl Routers {
         waiting
     }
 
+    /// Describes a request that waits for one of these services.
+    pub(super) fn first_waiting(&self, services: &[String]) -> Option<String> {
+        let state = self.state.lock();
+        let mut routers = state.followed.values().flatten();
+        routers
+            .find_map(|router| services.iter().find_map(|it| router.first_waiting.get(it)))
+            .cloned()
+    }
+
     async fn follow_all(self, discoverd: discoverd_api::Client, tasks: Tasks) {
         loop {
             if let Ok(Ok(instances)) = timeout(LIST_LIFETIME, discoverd.instances(SERVICE)).await {
@@ -123,6 +134,11 @@ impl Routers {
 
     fn store(&self, addr: &str, report: DemandReport) {
         let has_waiting = report.services.iter().any(|demand| demand.waiting > 0);
+        let first_waiting = report
+            .services
+            .iter()
+            .filter_map(|demand| Some((demand.service.clone(), demand.first_waiting.clone()?)))
+            .collect();
         let services = report.services.into_iter().map(|demand| {
             let (holds, idle) = (demand.sleeps, Duration::from_millis(demand.idle_millis));
             (
@@ -130,7 +146,7 @@ impl Routers {
                 Report { holds, concurrency: demand.concurrency, waiting: demand.waiting, idle },
             )
         });
-        let received = Received { at: Instant::now(), services: services.collect() };
+        let received = Received { at: Instant::now(), services: services.collect(), first_waiting };
         self.state.lock().followed.insert(addr.to_owned(), Some(received));
         if has_waiting {
             self.has_waiting.notify_one();
