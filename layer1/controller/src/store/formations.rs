@@ -20,8 +20,16 @@ const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, p
      EXISTS (SELECT 1 FROM deployments WHERE deployments.app_id = formations.app_id \
        AND finished_at IS NULL) AS deploying, \
      (SELECT jsonb_agg(uuid) FROM jobs WHERE jobs.release_id = formations.release_id AND state = 'stopping' \
-       AND EXISTS (SELECT 1 FROM deployments WHERE new_release_id = jobs.release_id \
-         AND status = 'complete' AND restart -> 'jobs' ? uuid::text)) AS replaced";
+       AND (EXISTS (SELECT 1 FROM deployments WHERE new_release_id = jobs.release_id \
+           AND status = 'complete' AND restart -> 'jobs' ? uuid::text) \
+         OR EXISTS (SELECT 1 FROM scaling_policies AS policy JOIN apps AS owner ON owner.id = policy.app_id \
+             JOIN releases AS running ON running.id = owner.release_id \
+           WHERE running.id = jobs.release_id AND policy.type = jobs.type AND policy.sleep_after IS NOT NULL \
+             AND NOT policy.sleeping AND owner.strategy <> 'one-down-one-up' \
+             AND NOT (running.processes -> jobs.type) ?| ARRAY['volumes', 'data', 'host_network'] \
+             AND NOT EXISTS (SELECT 1 FROM deployments WHERE deployments.app_id = owner.id AND finished_at IS NULL) \
+             AND NOT EXISTS (SELECT 1 FROM scale_requests AS request WHERE request.release_id = running.id \
+               AND request.state = 'pending')))) AS replaced";
 
 const IS_ACTIVE: &str = "deleted_at IS NULL AND processes IS NOT NULL AND \
      (SELECT coalesce(sum(value::int), 0) FROM jsonb_each_text(processes)) > 0";
@@ -199,7 +207,8 @@ async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {
 }
 
 /// The old jobs of a complete restart may still be stopping. They stay listed as replaced, because the scheduler would
-/// otherwise hold back one new job for each of them.
+/// otherwise hold back one new job for each of them. So do the jobs of a process type that woke while they were
+/// stopping, unless it must not have more jobs than its count, or a deployment or scale request waits for their exit.
 fn restart_step(row: &Row) -> Result<Option<RestartStep>> {
     let mut step: Option<RestartStep> = rows::maybe_json(row, "restart_step")?;
     if let Some(replaced) = rows::maybe_json::<Vec<JobUuid>>(row, "replaced")? {
