@@ -2,6 +2,7 @@
 //! and a killed worker does not abort one.
 
 mod data;
+mod only_job;
 mod traffic;
 
 use anyhow::{Context as _, ensure};
