@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_api::{Autoscale, JobState, ScaleRequest, ScalingPolicy};
+use controller_api::{Autoscale, Job, JobState, ScaleRequest, ScalingPolicy};
 use discoverd_api::Instance;
 use fixture::{TestCluster, eventually};
 use kit_http::sse;
@@ -209,4 +209,28 @@ async fn invalid_policies_are_refused() {
         cluster.get("/apps/shop/scaling").await.ok(),
         json!({"processes": [], "decisions": []})
     );
+}
+
+#[tokio::test]
+async fn a_job_that_is_going_to_sleep_does_not_delay_the_next_one() {
+    let (cluster, demand) = sleeping_shop().await;
+    let api = cluster.api();
+    let old = api.job("shop", "web.1").await.unwrap();
+    api.put_job(&Job { state: Some(JobState::Stopping), ..old.clone() }).await.unwrap();
+    demand.lock().waiting = 1;
+    wait_for_jobs(&cluster, 1).await;
+    let replaced = async || {
+        let formation = api.expanded_formation("shop", old.release.as_ref().unwrap()).await;
+        formation.unwrap().restart_step.is_some_and(|step| step.replace.len() == 1)
+    };
+    assert!(replaced().await);
+    cluster.sql("UPDATE apps SET strategy = 'one-down-one-up' WHERE name = 'shop'").await;
+    assert!(!replaced().await, "the strategy allows no second job");
+    cluster
+        .sql(
+            r#"UPDATE apps SET strategy = 'all-at-once' WHERE name = 'shop';
+            UPDATE releases SET processes = jsonb_set(processes, '{web,volumes}', '[{"path": "/data"}]')"#,
+        )
+        .await;
+    assert!(!replaced().await, "the next job needs the volume");
 }

@@ -59,6 +59,7 @@ mod quotas;
 mod redirects;
 mod release_files;
 mod releases;
+mod replacements;
 mod resource_rights;
 mod resources;
 mod revocation;
