@@ -58,6 +58,11 @@ impl Outage {
         self.0.lock().phase = Phase::Serving;
     }
 
+    /// Records that the service has no route any more, and so is not checked.
+    pub(crate) fn forget(&self) {
+        *self.0.lock() = State::default();
+    }
+
     /// Records that a request on a route of `route_app` found no backend. Returns the start of the outage, or `None` if
     /// no job is expected.
     pub(crate) fn observe(&self, route_app: &str) -> Option<Instant> {

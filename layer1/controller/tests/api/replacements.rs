@@ -1,8 +1,8 @@
 //! Whether a router expects another job after a service has lost its last one, against the real controller.
 
-use controller_api::{Job, JobState, ScaleRequest};
+use controller_api::{Job, JobState, JobUuid, ScaleRequest};
 use fixture::{TestCluster, eventually};
-use kit_ids::{JobId, JobUuid};
+use kit_ids::JobId;
 use router::{ControllerRoutes, LostJob, RouteSource as _};
 use serde_json::json;
 

@@ -110,6 +110,7 @@ impl Services {
                 if let Some(follower) = entry.follower.take() {
                     follower.stop();
                 }
+                entry.service.outage.forget();
                 entry.list(Instances::default(), settings, drained, hub);
             }
             entry.routed || !entry.backends.is_empty()

@@ -87,8 +87,11 @@ async fn the_wait_ends_when_no_job_is_expected() {
     assert!(is_refused_at_once(&router).await);
     list(&router, "web", Some(dead_addr().0)).await;
     list(&router, "web", None).await;
-    let _next = send(router.http(), GET).await;
+    let mut next = send(router.http(), GET).await;
     reported(router.api(), "the next request", |web| web.waiting == 1).await;
+    router.sources.set_routes(&[]);
+    let answer = next.answer().await;
+    assert_eq!((answer.status, answer.header("retry-after")), (503, None), "its app is deleted");
 }
 
 #[tokio::test]
