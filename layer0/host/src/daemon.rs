@@ -152,6 +152,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("prepare for jobs", prepare_spares(host.clone()));
     tasks.spawn_until_stop("follow the tunnel", follow_tunnel(host.clone()));
     tasks.spawn_until_stop("keep the firewall", keep_firewall(host.clone()));
+    tasks.spawn_until_stop("keep kernel settings", keep_settings(host.clone()));
     tasks.spawn_until_stop("keep iptables exceptions", keep_exceptions(host.clone()));
     tasks.spawn_until_stop("keep WireGuard", crate::encryption::keep(host.clone()));
     tasks.spawn_until_stop("WireGuard peers", crate::encryption::exchange_peers(host.clone()));
@@ -302,6 +303,18 @@ async fn follow_tunnel(host: Arc<Host>) {
     loop {
         host.network.follow_tunnel().await;
         tokio::time::sleep(TUNNEL_CHECK_INTERVAL).await;
+    }
+}
+
+async fn keep_settings(host: Arc<Host>) {
+    let mut failed = false;
+    loop {
+        let result = host.network.keep_settings().await;
+        if let (Err(error), false) = (&result, failed) {
+            tracing::error!(%error, "cannot check the kernel settings, trying again");
+        }
+        failed = result.is_err();
+        tokio::time::sleep(FIREWALL_CHECK_INTERVAL).await;
     }
 }
 

@@ -68,6 +68,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn keep_firewall(&self) -> Result<bool, NetworkError> {
         Ok(false)
     }
+    /// Repairs the kernel settings that jobs depend on.
+    async fn keep_settings(&self) -> Result<(), NetworkError> {
+        Ok(())
+    }
     /// Lets the traffic of jobs pass iptables.
     async fn keep_exceptions(&self) {}
     /// What in the machine's firewalls and routes conflicts with a job network and public ports.
@@ -154,6 +158,9 @@ impl NetworkDriver for Network {
     }
     async fn keep_firewall(&self) -> Result<bool, NetworkError> {
         Self::keep_firewall(self).await
+    }
+    async fn keep_settings(&self) -> Result<(), NetworkError> {
+        Self::keep_settings(self).await
     }
     async fn keep_exceptions(&self) {
         Self::keep_exceptions(self).await;

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use host_api::Isolation;
+use host_api::{ConflictKind, Isolation, NetworkConflict};
 use host_container::UsernsSupport;
 use host_image::Form;
 use rustix::mount::UnmountFlags;
@@ -70,4 +70,14 @@ fn run(mut command: Command) -> io::Result<()> {
         return Ok(());
     }
     Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
+
+/// Why the machine's AppArmor profiles attach to the programs of jobs, if they do.
+pub(crate) fn apparmor_conflict() -> Option<NetworkConflict> {
+    let error = host_container::check_apparmor().err()?;
+    Some(NetworkConflict {
+        kind: ConflictKind::HostProfiles,
+        message: format!("cannot exempt jobs from the host's AppArmor profiles: {error}"),
+        commands: vec!["journalctl --dmesg --grep apparmor".to_owned()],
+    })
 }

@@ -191,7 +191,7 @@ install_release() {
 
 # Installs wireguard-tools. With the argument "key", also reports a public key, unless this host cannot use it.
 step_wireguard() {
-  local log
+  local log private public
   if ! command -v wg >/dev/null; then
     log=$(mktemp -d) || exit
     # Its recommended packages can include another kernel.
@@ -200,8 +200,10 @@ step_wireguard() {
   fi
   [ "${1:-}" = key ] && "$program" encryption --help &>/dev/null && ! grep -qs -e --wireguard-port /etc/flynn/host.json || return 0
   if [ ! -s "$wireguard.pub" ]; then
-    mkdir -p "$data_dir" && (umask 077 && wg genkey >"$wireguard.key") && sync "$wireguard.key" &&
-      wg pubkey <"$wireguard.key" >"$wireguard.pub" && sync "$wireguard.pub" "$data_dir" || exit
+    # Ubuntu's AppArmor profile lets wg use pipes, but no files outside /etc/wireguard.
+    private=$(wg genkey) && public=$(echo "$private" | wg pubkey) &&
+      mkdir -p "$data_dir" && (umask 077 && echo "$private" >"$wireguard.key") && sync "$wireguard.key" &&
+      echo "$public" >"$wireguard.pub" && sync "$wireguard.pub" "$data_dir" || exit
   fi
   fact wireguard-key "$(cat "$wireguard.pub")"
 }

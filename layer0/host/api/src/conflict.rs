@@ -23,6 +23,12 @@ pub enum ConflictKind {
     PortsClosed,
     /// Another route or a name server has addresses of the job network.
     Overlap,
+    /// Another program changed a kernel setting, and the daemon restored it.
+    SettingRepaired,
+    /// A kernel setting is wrong, and the daemon cannot change it.
+    SettingWrong,
+    /// The machine's AppArmor profiles attach to the programs of jobs.
+    HostProfiles,
     /// A kind that a later version added.
     #[serde(other)]
     Other,

@@ -4,6 +4,7 @@
 //! The daemon calls [`launch`] and then uses [`protocol`] on the job's socket. All of this crate is
 //! single-threaded and blocking or based on poll(2), without tokio and TLS.
 
+mod apparmor;
 mod cgroup;
 pub mod client;
 mod container;
@@ -19,6 +20,7 @@ mod spool;
 mod supervise;
 mod sys;
 
+pub use apparmor::{check_apparmor, remove_apparmor_namespace};
 pub use cgroup::{CgroupMode, Cgroups, JobCgroup, MemoryUse};
 pub use exec::{EXEC, Exec, ExecSpec, MAX_EXECS, run_monitor};
 pub use init::{INIT, run_init};

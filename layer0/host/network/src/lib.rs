@@ -21,7 +21,6 @@ mod coexistence;
 mod config;
 mod fastpath;
 mod floating_ip;
-mod forwarding;
 mod groups;
 mod job;
 mod link;
@@ -37,6 +36,7 @@ mod ruleset;
 mod send_queue;
 mod state_file;
 mod subnet;
+mod sysctl;
 mod wireguard;
 
 pub use addresses::NoAddress;

@@ -4,6 +4,7 @@
 //! or undo it after a crash. Changes are made one at a time.
 
 mod encryption;
+mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -33,8 +34,9 @@ use crate::overlay::Overlay;
 use crate::ruleset::{FloatingPorts, RemoteGroups};
 use crate::state_file::{NetworkState, StateFile};
 use crate::subnet::Subnet;
+use crate::sysctl::{self, Repairs, Scope};
 use crate::wireguard::{self, Tunnel};
-use crate::{forwarding, namespace, ruleset};
+use crate::{namespace, ruleset};
 
 /// A user job may use an eighth of the kernel's connection table, and at least so many connections.
 const CONNECTION_SHARES: u32 = 8;
@@ -62,6 +64,7 @@ pub struct Network {
     loaded: parking_lot::Mutex<Option<String>>,
     /// Why the exceptions in iptables could not be added at the last attempt.
     exceptions_error: parking_lot::Mutex<Option<String>>,
+    repairs: Repairs,
     encryption: Mutex<Encryption>,
     /// WireGuard as the rules and new jobs need it. It changes only while `state` is locked.
     tunnel: parking_lot::Mutex<Option<Tunnel>>,
@@ -140,6 +143,7 @@ impl Network {
             remote_groups,
             loaded,
             exceptions_error,
+            repairs: Repairs::default(),
             tunnel: parking_lot::Mutex::new(stored.tunnel()),
             encryption: Mutex::new(Encryption::new(stored)),
         };
@@ -162,7 +166,9 @@ impl Network {
             return Err(NetworkError::SubnetInUse { from, to: subnet, jobs });
         }
         if state.forwarding_was_on.is_none() {
-            let before = forwarding::is_on().map_err(io_error("read ip_forward"))?;
+            let before = sysctl::is_forwarding().map_err(io_error("read ip_forward"))?;
+            state.lost_by_forwarding =
+                sysctl::lost_by_forwarding().map_err(io_error("read the settings of links"))?;
             state.forwarding_was_on = Some(before);
         }
         (state.subnet, state.mtu) = (Some(subnet), mtu);
@@ -173,8 +179,7 @@ impl Network {
             link::ensure_bridge(&handle, &self.config, subnet, mtu).await
         })
         .await?;
-        forwarding::set(true).map_err(io_error("turn on ip_forward"))?;
-        forwarding::set_up_bridge(&self.config.bridge).map_err(io_error("set up the bridge"))?;
+        self.apply_settings(&state).await?;
         self.fast_path.update_tunnel(state.overlay.as_ref(), state.subnet).await;
         Ok(())
     }
@@ -300,7 +305,8 @@ impl Network {
     }
 
     /// What in the machine's firewalls and routes conflicts with a job network, by default the
-    /// current one, and with the TCP ports that clients must reach.
+    /// current one, and with the TCP ports that clients must reach. For the current network, this includes
+    /// kernel settings.
     pub async fn conflicts(&self, network: Option<Block>, ports: &[u16]) -> Vec<NetworkConflict> {
         let traffic = match network {
             Some(network) => Traffic::new(&self.config, Some(network), None),
@@ -314,6 +320,9 @@ impl Network {
             message: format!("iptables blocks the traffic of jobs, and cannot be changed: {error}"),
             commands: rules.map(|rule| format!("iptables -I {rule} {bridge} -j ACCEPT")).into(),
         }));
+        if network.is_none() {
+            found.extend(self.repairs.conflicts(Path::new("/")));
+        }
         found
     }
 
@@ -472,8 +481,9 @@ impl Network {
             link::delete(&handle, bridge).await
         })
         .await?;
-        if state.forwarding_was_on == Some(false) {
-            forwarding::set(false).map_err(io_error("set ip_forward back"))?;
+        if let Some(was_on) = state.forwarding_was_on {
+            sysctl::restore_forwarding(was_on, &state.lost_by_forwarding)
+                .map_err(io_error("restore ip_forward"))?;
         }
         let removed = coexistence::apply_exceptions(&self.config, None).await;
         removed.map_err(io_error("remove the exceptions from iptables"))?;
@@ -501,12 +511,13 @@ impl Network {
             link::add_pair(&handle, &self.config, ip, network.mtu, netns.as_raw_fd()).await
         })
         .await?;
-        forwarding::disable_ipv6(&network.veth).map_err(io_error("set up the job's link"))?;
+        sysctl::set(Scope::Unaddressed, &network.veth)
+            .map_err(io_error("set up the job's link"))?;
         let inside = namespace::run_inside(netns, move || async move {
             let links =
                 link::with_netlink(async |handle| link::set_up_job(&handle, ip, subnet, mtu).await);
             links.await?;
-            forwarding::set_up_job().map_err(io_error("set up the job's namespace"))
+            sysctl::set(Scope::Job, "eth0").map_err(io_error("set up the job's namespace"))
         });
         let load = async {
             self.loading().insert(ip);
@@ -692,6 +703,7 @@ async fn forget_lost_links(
     let boot = boot.map_err(io_error("read the boot id"))?.trim().to_owned();
     if state.boot != boot {
         (state.boot, state.forwarding_was_on) = (boot, None);
+        state.lost_by_forwarding.clear();
     }
     if !bridge {
         state.subnet = None;

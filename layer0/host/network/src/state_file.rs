@@ -4,6 +4,7 @@
 //! One small JSON file, replaced atomically and synced before the kernel is changed, so that a
 //! crash never leaves an unknown namespace or rule.
 
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder};
 use std::io;
 use std::net::Ipv4Addr;
@@ -28,6 +29,9 @@ pub(crate) struct NetworkState {
     pub(crate) boot: String,
     /// Whether `ip_forward` was on before this host changed it; absent while it did not.
     pub(crate) forwarding_was_on: Option<bool>,
+    /// The values of that time that the kernel overwrites when `ip_forward` changes, by path below `/proc/sys`.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) lost_by_forwarding: BTreeMap<String, String>,
     pub(crate) subnet: Option<Subnet>,
     pub(crate) mtu: u32,
     pub(crate) known_hosts: Vec<Ipv4Addr>,

@@ -167,6 +167,9 @@ async fn serve<I: Installation>(
 ) -> anyhow::Result<()> {
     let tasks = Tasks::root("flynn-host");
     tasks.spawn_until_stop("trim memory", kit_allocator::keep_trimming());
+    if let Some(conflict) = crate::probe::apparmor_conflict() {
+        tracing::warn!("{}", conflict.message);
+    }
     let network = crate::open_network(network).await.context("cannot open the network")?;
     let launcher = Arc::new(crate::ExecLauncher { init_binary: config.init_binary.clone() });
     let clock = Arc::new(kit_clock::SystemClock::start());

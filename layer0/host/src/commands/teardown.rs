@@ -42,6 +42,10 @@ pub async fn run(args: TeardownArgs) -> anyhow::Result<()> {
     };
     let network = host_network::Network::open(config).await.context("cannot open the network")?;
     network.teardown().await.context("cannot remove the network")?;
+    // Whatever prevents this has also prevented its creation.
+    if let Err(error) = host_container::remove_apparmor_namespace() {
+        tracing::warn!(%error, "cannot remove the AppArmor namespace of jobs");
+    }
     let pin = args.data_dir.join("ns").join("mnt");
     if pin.exists() {
         host_container::remove_pinned_mount_namespace(&pin)

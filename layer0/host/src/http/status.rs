@@ -92,7 +92,11 @@ pub(super) async fn network_conflicts(
     let network = network.map_err(|error: BlockError| ApiError::validation("network", error))?;
     let ports: Result<Vec<u16>, _> = query.ports.split_terminator(',').map(str::parse).collect();
     let ports = ports.map_err(|error| ApiError::validation("ports", error))?;
-    Ok(Json(host.network.conflicts(network, &ports).await))
+    let mut conflicts = host.network.conflicts(network, &ports).await;
+    if network.is_none() {
+        conflicts.extend(crate::probe::apparmor_conflict());
+    }
+    Ok(Json(conflicts))
 }
 
 /// The overlay in the form that the firewall takes.

@@ -1,4 +1,4 @@
-//! Other firewalls and routes that conflict with a host's job network.
+//! Other firewalls, routes and kernel settings that conflict with a host's jobs.
 
 use host_api::{ConflictKind, NetworkConflict};
 
@@ -24,6 +24,12 @@ fn finding(host: &HostReport, conflict: &NetworkConflict) -> Finding {
                 "to move to another job network, on empty hosts",
                 "flynn-host bootstrap --from-backup FILE --network CIDR",
             ),
+        ConflictKind::SettingRepaired => Finding::warning("kernel-setting-repaired", seen)
+            .why("each change lasts for a few seconds, or until the daemon runs again"),
+        ConflictKind::SettingWrong => Finding::critical("kernel-setting-wrong", seen)
+            .why("jobs depend on this setting, and the daemon cannot change it"),
+        ConflictKind::HostProfiles => Finding::warning("apparmor-confines-jobs", seen)
+            .why("a job's program may be denied access if the host has a profile for its path"),
         ConflictKind::Other => {
             Finding::warning("network-conflict", seen).why("some connections may fail")
         }

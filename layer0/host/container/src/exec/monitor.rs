@@ -67,6 +67,8 @@ fn run(spec: &ExecSpec, daemon: &mut Channel) -> Result<i32, String> {
             "the job already runs {MAX_EXECS} commands and copies: wait until one of them has exited"
         ));
     };
+    // As for the job itself, the daemon reports a failure.
+    let _ = crate::apparmor::enter();
     let status = spawn(spec, &target, &job, &group)
         .map_err(report)
         .and_then(|child| watch(daemon, child, &signals, slot));

@@ -70,6 +70,8 @@ fn start_in(
     // Must come before the mount namespace changes, because only mounts of the own namespace can be
     // copied.
     let program = own_program().step("opening init")?;
+    // After a failure, the job runs with the machine's profiles. The daemon reports that.
+    let _ = crate::apparmor::enter();
     private_mounts().step("creating a mount namespace")?;
     let (channel, theirs) = Channel::pair().step("making a channel")?;
     let groups = cgroup.join_handle().step("opening control groups")?;

@@ -8,12 +8,10 @@ use host_api::{EncryptionMode, EncryptionSeed, EncryptionStatus, PeerList, PeerP
 
 use super::{Network, NetworkError};
 use crate::overlay::OverlayBackend;
+use crate::sysctl::{self, Scope};
 use crate::wireguard::routing::{self, Listing};
 use crate::wireguard::{self, EncryptionError, State, Tunnel, device, probe};
 use crate::{link, namespace};
-
-/// `rp_filter` then only requires some route to a packet's source.
-const LOOSE: &str = "2";
 
 /// Its lock is taken before that of the network's state.
 #[derive(Debug, Default)]
@@ -297,14 +295,22 @@ impl Network {
         this: &mut Encryption,
         device: &str,
     ) -> Result<(), EncryptionError> {
+        let is_repair = this.applied.is_some();
+        let loosen = |link: &str| {
+            if is_repair {
+                self.repairs.keep(Scope::Encrypted, link);
+                return Ok(());
+            }
+            sysctl::set(Scope::Encrypted, link)
+        };
         if routing::strict_rp_filter(device).is_some() {
-            routing::set_rp_filter(device, LOOSE)?;
+            loosen(device)?;
         }
         let (uplink, _) = wireguard::uplink(self.config.external_ip).await?;
         if let Some(before) = routing::strict_rp_filter(&uplink) {
             let state = State { rp_filter: Some((uplink.clone(), before)), ..this.state.clone() };
             self.store_encryption(this, state).await?;
-            routing::set_rp_filter(&uplink, LOOSE)?;
+            loosen(&uplink)?;
         }
         Ok(())
     }

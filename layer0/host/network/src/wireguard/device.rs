@@ -8,8 +8,9 @@ use host_api::{Peer, PublicKey};
 use tokio::process::Command;
 
 use super::{EncryptionError, MARK, State, Tunnel, WireGuardConfig};
+use crate::link;
 use crate::program::run;
-use crate::{forwarding, link};
+use crate::sysctl::{self, Scope};
 
 /// Seconds between packets that keep the mappings of NAT and firewalls open.
 const KEEPALIVE: u32 = 25;
@@ -82,7 +83,7 @@ pub(crate) async fn ensure(
     if !exists(name).await? {
         create(config, name).await?;
     }
-    forwarding::disable_ipv6(name)?;
+    sysctl::set(Scope::Unaddressed, name)?;
     let key = &state.private_key;
     let mut text =
         format!("[Interface]\nPrivateKey = {key}\nListenPort = {port}\nFwMark = {MARK}\n");
@@ -90,6 +91,7 @@ pub(crate) async fn ensure(
         let _ = writeln!(text, "[Peer]\nPublicKey = {public_key}\nAllowedIPs = {address}/32");
         let _ = writeln!(text, "Endpoint = {endpoint}\nPersistentKeepalive = {KEEPALIVE}");
     }
+    // Ubuntu's AppArmor profile lets `wg` open pipes, but no files outside /etc/wireguard.
     run(Command::new("wg").args(["syncconf", name, "/dev/stdin"]), &text).await?;
     let args = ["address", "replace", PLACEHOLDER_ADDRESS, "dev", name, "scope", "host"];
     run(Command::new("ip").args(args), "").await?;

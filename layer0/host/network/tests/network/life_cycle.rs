@@ -5,10 +5,12 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 
+use host_api::ConflictKind;
 use host_network::{JobRequest, Network, NetworkError, Partition};
 
 use crate::world::{
-    DEADLINE, attach, connect, datagrams, in_a_world, inside, job, output_of, receive, serve_inside,
+    BRIDGE, DEADLINE, HOST, attach, connect, datagrams, in_a_world, inside, ip, job, output_of,
+    receive, serve_inside,
 };
 
 /// Everything a host's network consists of: links, rules, pins.
@@ -194,5 +196,66 @@ fn its_futures_can_be_awaited_in_any_task() {
         attach.await.unwrap();
         check(&network.restore(&BTreeSet::new()));
         check(&network.configure("10.77.0.1/24".parse().unwrap(), 1450));
+    });
+}
+
+fn setting(path: &str) -> String {
+    std::fs::read_to_string(format!("/proc/sys/net/ipv4/{path}")).unwrap().trim().to_owned()
+}
+
+fn change_setting(path: &str, value: &str) {
+    std::fs::write(format!("/proc/sys/net/ipv4/{path}"), value).unwrap();
+}
+
+#[test]
+fn changed_settings_are_repaired_and_reported() {
+    in_a_world(|world| async move {
+        let network = world.network().await;
+        let bridge = world.config().bridge;
+        let reported = async || -> Vec<String> {
+            let all = network.conflicts(None, &[]).await.into_iter();
+            all.filter(|it| it.kind == ConflictKind::SettingRepaired).map(|it| it.message).collect()
+        };
+        network.keep_settings().await.unwrap();
+        assert!(reported().await.is_empty());
+        let addresses = output_of("ip", &["-o", "address", "show", "to", &HOST.to_string()]);
+        let uplink = addresses.split_whitespace().nth(1).unwrap();
+        let changes = [
+            ("ip_forward".to_owned(), "0"),
+            (format!("conf/{uplink}/forwarding"), "0"),
+            (format!("conf/{bridge}/forwarding"), "0"),
+            (format!("conf/{bridge}/proxy_arp_pvlan"), "0"),
+            (format!("neigh/{bridge}/proxy_delay"), "80"),
+        ];
+        for (earlier, (path, wrong)) in changes.iter().enumerate() {
+            let right = setting(path);
+            change_setting(path, wrong);
+            network.keep_settings().await.unwrap();
+            assert_eq!(setting(path), right, "{path}");
+            let start = format!("restored net.ipv4.{} from {wrong} to", path.replace('/', "."));
+            let reported = reported().await;
+            assert!(reported.iter().any(|it| it.starts_with(&start)), "{reported:?}");
+            assert_eq!(reported.len(), earlier + 1, "{reported:?}");
+        }
+
+        ip(&format!("address flush dev {bridge}"));
+        network.keep_settings().await.unwrap();
+        let addresses = output_of("ip", &["-o", "address", "show", "dev", bridge.as_str()]);
+        assert!(addresses.contains(&BRIDGE.to_string()), "{addresses}");
+    });
+}
+
+#[test]
+fn teardown_restores_the_settings_that_ip_forward_overwrites() {
+    in_a_world(|world| async move {
+        let before =
+            [("ip_forward", "0"), ("conf/all/accept_redirects", "0"), ("conf/lo/forwarding", "1")];
+        for (path, value) in before {
+            change_setting(path, value);
+        }
+        world.network().await.teardown().await.unwrap();
+        for (path, value) in before {
+            assert_eq!(setting(path), value, "{path}");
+        }
     });
 }

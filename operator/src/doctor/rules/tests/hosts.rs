@@ -120,3 +120,17 @@ fn clocks_that_differ() {
     // The clock of this machine is the wrong one.
     check(3, |report| (0..3).for_each(|n| machine(report, n).clock = (90_000 + n as i64, 5)), "");
 }
+
+#[test]
+fn kernel_settings_and_apparmor_are_reported() {
+    use host_api::{ConflictKind, NetworkConflict};
+    for (kind, expected) in [
+        (ConflictKind::SettingRepaired, "warning host1 kernel-setting-repaired sysctl"),
+        (ConflictKind::SettingWrong, "critical host1 kernel-setting-wrong sysctl"),
+        (ConflictKind::HostProfiles, "warning host1 apparmor-confines-jobs sysctl"),
+    ] {
+        let conflict =
+            NetworkConflict { kind, message: "m".into(), commands: vec!["sysctl".into()] };
+        check(3, |it| it.hosts[0].response.as_mut().unwrap().conflicts.push(conflict), expected);
+    }
+}
