@@ -120,6 +120,23 @@ fn a_release_is_signed_and_keeps_the_earlier_ones() {
 }
 
 #[test]
+fn parts_are_built_with_the_public_key_and_signed_later() {
+    let publisher = Publisher::new();
+    publisher.ok(r#"gpg --homedir g.* --no-autostart --armor --export =key >public.asc"#);
+    let release = |options: &str| {
+        publisher.release(&format!("--parts parts --out site --first --version 1.0.0 {options}"))
+    };
+    assert_refused(&release("--key public.asc --only amd64"), "lacks the part clients");
+    succeeded(release("--key public.asc --only clients"));
+    succeeded(release("--key public.asc --only amd64"));
+    assert_refused(&release("--key other.asc"), "another commit, version, address or key");
+    publisher.ok("chmod -R a-x+X parts");
+    succeeded(release("--key key.asc"));
+    assert_eq!(publisher.ok("site/1.0.0/flynn_1.0.0_darwin_arm64"), "darwin arm64\n");
+    publisher.ok("cmp {parts/amd64,site/apt/pool}/flynn_1.0.0_amd64.deb");
+}
+
+#[test]
 fn each_architecture_downloads_its_own_packages() {
     const DPKG: &str = r#"[ "$1" != --print-architecture ] || exec echo "$ARCHITECTURE"
         exec /usr/bin/dpkg "$@""#;
