@@ -67,6 +67,7 @@ Resources:
         - {Description: HTTPS, IpProtocol: tcp, FromPort: 443, ToPort: 443, CidrIp: 0.0.0.0/0}
         - {Description: git over SSH, IpProtocol: tcp, FromPort: 2222, ToPort: 2222, CidrIp: 0.0.0.0/0}
         - {Description: TCP routes, IpProtocol: tcp, FromPort: 3000, ToPort: 3500, CidrIp: 0.0.0.0/0}
+        - {Description: UDP routes, IpProtocol: udp, FromPort: 3000, ToPort: 3500, CidrIp: 0.0.0.0/0}
         - {Description: path MTU discovery, IpProtocol: icmp, FromPort: 3, ToPort: 4, CidrIp: 0.0.0.0/0}
   InternalGroup:
     Type: AWS::EC2::SecurityGroup
