@@ -451,3 +451,22 @@ async fn a_restore_continues_with_its_backup_and_keeps_the_original_in_the_confi
     }
     assert_eq!(laptop.0.read_rc(), rc);
 }
+
+/// Ubuntu's AppArmor profile denies `wg` all files outside /etc/wireguard, also as its input or output.
+#[test]
+fn the_wireguard_key_passes_only_through_pipes() {
+    const WG: &str = r#"wg() {
+      [ -p /dev/stdout ] && [ ! -f /dev/stdin ] || return 1
+      if [ "$1" = genkey ]; then echo private; else sed s/private/public/; fi
+    }"#;
+    let dir = tempfile::tempdir().unwrap();
+    let steps = include_str!("../../src/commands/install/host.sh")
+        .replace("data_dir=/var/lib/flynn", "data_dir=$PWD")
+        .replace("program=/usr/bin/flynn-host", "program=true");
+    let mut bash = std::process::Command::new("bash");
+    bash.args(["-c", &format!("{WG}\n{steps}"), "-", "wireguard", "key"]);
+    let output = bash.current_dir(dir.path()).output().unwrap();
+    assert_eq!(output.stdout, b"flynn:wireguard-key=public\n", "{output:?}");
+    let key = std::fs::read_to_string(dir.path().join("wireguard-install.key")).unwrap();
+    assert_eq!(key, "private\n");
+}

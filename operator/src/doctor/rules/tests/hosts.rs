@@ -125,9 +125,9 @@ fn clocks_that_differ() {
 fn kernel_settings_and_apparmor_are_reported() {
     use host_api::{ConflictKind, NetworkConflict};
     for (kind, expected) in [
-        (ConflictKind::SettingRepaired, "warning host1 kernel-setting-repaired sysctl"),
-        (ConflictKind::SettingWrong, "critical host1 kernel-setting-wrong sysctl"),
-        (ConflictKind::HostProfiles, "warning host1 apparmor-confines-jobs sysctl"),
+        (ConflictKind::SettingRepaired, "warning host1 kernel-setting-repaired on host1: sysctl"),
+        (ConflictKind::SettingWrong, "critical host1 kernel-setting-wrong on host1: sysctl"),
+        (ConflictKind::HostProfiles, "warning host1 apparmor-confines-jobs on host1: sysctl"),
     ] {
         let conflict =
             NetworkConflict { kind, message: "m".into(), commands: vec!["sysctl".into()] };
