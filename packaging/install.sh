@@ -85,6 +85,7 @@ check_system() {
 # The checks that need no package. `flynn-host install` runs the others.
 check_machine() {
   bash -c "$preflight_script
+    check_ipv4 /proc/net
     check_kernel
     check_memory" </dev/null
   [ "$(df -Pm /usr | awk 'NR == 2 {print $4}')" -ge 3000 ] ||

@@ -23,14 +23,22 @@ check_options() {
     [[ ! ${!port} =~ ^(53|1111|1113|5000|5002)$ ]] || fail "--$option-port ${!port} is reserved for the platform: choose another"
   done
   [ "$http_port" != "$https_port" ] || fail "--http-port and --https-port are both $http_port: choose different ports"
+  [ -n "$external_ip" ] || check_ipv4 /proc/net
   [ -n "$external_ip" ] || awk '$2 == "00000000" {found = 1} END {exit !found}' /proc/net/route ||
-    fail 'this machine has no default route: set its address with --external-ip'
-  [[ -z $external_ip || $external_ip =~ ^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "--external-ip $external_ip is not an IPv4 address"
+    fail 'this machine has no default route: set its address with --external-ip (IPv4 is required)'
+  [[ -z $external_ip || $external_ip =~ ^[0-9]+\.[0-9]+\.[0-9]+\.[0-9]+$ ]] || fail "--external-ip $external_ip is not an IPv4 address: IPv4 is required, and jobs have no IPv6"
   [[ $data_dir != / && $data_dir != *[[:space:]]* ]] || fail "--data-dir $data_dir cannot be used: choose a dedicated directory without spaces in its path"
   [ ! -e "$data_dir" ] || [ -d "$data_dir" ] || fail "--data-dir $data_dir is not a directory"
   check_kept domain "$domain"
   check_kept http-port "$http_port"
   check_kept https-port "$https_port"
+}
+
+# Refuses a machine that has only IPv6. The argument is /proc/net, where scope 00 marks a global IPv6 address.
+check_ipv4() {
+  awk '/host LOCAL/ && last !~ /^(127|169\.254)\./ {found = 1} $1 == "|--" {last = $2} END {exit !found}' "$1/fib_trie" && return 0
+  awk '$4 == "00" {found = 1} END {exit !found}' "$1/if_inet6" 2>/dev/null || return 0
+  fail 'this machine has only IPv6 addresses, but IPv4 is required, and jobs have no IPv6: add a public IPv4 address, or a private one behind NAT'
 }
 
 kept() { sed -n "s/^$1=//p" "$data_dir/up.conf" 2>/dev/null || true; }

@@ -20,7 +20,7 @@ use anyhow::Context as _;
 use clap::Args;
 use operator::{BootstrapOptions, KEY_IS_RETIRED, Target, UpdateMode, hinted, stdout};
 
-pub(crate) use self::checks::check_joining_machine;
+pub(crate) use self::checks::{check_joining_machine, require_ipv4};
 pub use self::nightly_backup::BACKUP_DIR;
 use self::peers::Peers;
 use self::settings::Settings;
@@ -111,6 +111,9 @@ pub async fn run(
     if settings.is_new && data_dir.join(join::FILE).exists() {
         let hint = "to start its daemon, run `flynn-host start`; to continue the join, run `flynn-host join`";
         return Err(hinted("this host has joined a cluster", hint));
+    }
+    if args.external_ip.is_none() && settings.external_ip.is_empty() {
+        checks::require_ipv4().await?;
     }
     if let Some(address) = args.trial_domain {
         args.domain = Some(trial::domain(address, &args)?);

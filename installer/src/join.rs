@@ -17,7 +17,7 @@ use host_api::{
 use kit_ids::HostId;
 use operator::{BootstrapOptions, Growth, Joined, hinted, stdout};
 
-use crate::install::{IMAGES, check_joining_machine};
+use crate::install::{IMAGES, check_joining_machine, require_ipv4};
 use crate::{DATA_DIR, FindConflicts, ImportImages, init, service, start};
 
 /// In the data directory of a host that was admitted with a token. It has no secret.
@@ -95,6 +95,7 @@ pub async fn run(
     }
     args.data_dir = std::path::absolute(&args.data_dir)?;
     crate::data_dir::check(&args.data_dir)?;
+    require_ipv4().await?;
     let token = admission::read_token(args.token.as_deref(), args.token_file.as_deref())?;
     if !args.images.is_dir() {
         let message = format!("no system images found in {}", args.images.display());

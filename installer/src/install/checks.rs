@@ -24,6 +24,18 @@ pub(crate) async fn check_joining_machine(data_dir: &Path, ports: [u16; 2]) -> a
     run_script("fixed_ports=yes\ncheck_machine", &settings, data_dir).await
 }
 
+/// Fails on a machine that has only IPv6. It comes before prompts and before anything that needs the address.
+pub(crate) async fn require_ipv4() -> anyhow::Result<()> {
+    require_ipv4_in(Path::new("/proc/net")).await
+}
+
+async fn require_ipv4_in(proc_net: &Path) -> anyhow::Result<()> {
+    let mut bash = Command::new("bash");
+    bash.args(["-c", &format!("{FUNCTIONS}\ncheck_ipv4 \"$0\"")]).arg(proc_net);
+    let done = bash.stdin(Stdio::null()).output().await;
+    require_success(&done.context("cannot start bash")?, "ERROR: ")
+}
+
 async fn run_script(checks: &str, settings: &Settings, data_dir: &Path) -> anyhow::Result<()> {
     let script = format!("set -euo pipefail\n{FUNCTIONS}\n{checks}\n");
     let done = Command::new("bash")
@@ -58,6 +70,26 @@ fn require_success(done: &Output, error_prefix: &str) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_machine_with_only_ipv6_is_refused() {
+        const GLOBAL: &str = "20010db8000000000000000000000001 02 40 00 80 eth0\n";
+        const LINK_LOCAL: &str = "fe800000000000000000000000000001 02 40 20 80 eth0\n";
+        for (ipv4, ipv6, is_refused) in [
+            ("127.0.0.1", GLOBAL, true),
+            ("169.254.7.7", GLOBAL, true),
+            ("10.0.0.2", GLOBAL, false),
+            ("127.0.0.1", LINK_LOCAL, false),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let routes = format!("Local:\n  |-- {ipv4}\n     /32 host LOCAL\n");
+            std::fs::write(dir.path().join("fib_trie"), routes).unwrap();
+            std::fs::write(dir.path().join("if_inet6"), ipv6).unwrap();
+            let refusal = require_ipv4_in(dir.path()).await.err().map(|error| error.to_string());
+            let explains = refusal.map(|text| text.contains("IPv4 is required"));
+            assert_eq!(explains, is_refused.then_some(true), "{ipv4} {ipv6}");
+        }
+    }
 
     #[tokio::test]
     async fn conflicting_ports_are_rejected() {

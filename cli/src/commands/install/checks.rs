@@ -164,6 +164,9 @@ fn choose_address(
     if let Some(saved) = saved.filter(|saved| given.is_some_and(|given| given != *saved)) {
         return Err(format!("it was installed with the address {saved}: omit --peer-ips"));
     }
+    if addresses.is_empty() && facts.get("default-address").is_empty() {
+        return Err("it has no IPv4 address: IPv4 is required, and jobs have no IPv6".to_owned());
+    }
     if let Some(chosen) = given.or(saved) {
         let problem = || format!("no interface has the address {chosen}: choose one of {list}");
         return addresses.contains(&chosen).then_some(chosen).ok_or_else(problem);

@@ -282,7 +282,7 @@ fn config(args: &DaemonArgs, version: &str) -> anyhow::Result<crate::Config> {
     let external_ip = match args.external_ip {
         Some(ip) => ip,
         None => host_network::outward_address()
-            .context("cannot detect the external IP without a default route: use --external-ip")?,
+            .context("cannot detect the external IP without a default route: use --external-ip (IPv4 is required)")?,
     };
     let listen_ip = args.listen_ip.unwrap_or(external_ip);
     let probe = std::net::UdpSocket::bind((listen_ip, 0));
