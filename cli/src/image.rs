@@ -14,7 +14,9 @@ use futures_util::stream::BoxStream;
 use http::StatusCode;
 use kit_artifact::Architecture;
 use kit_http::ClientError;
-use kit_oci::{Descriptor, Digest, Document, ImageConfig, Manifest, OCI_MANIFEST, Platform};
+use kit_oci::{
+    Descriptor, Digest, Document, ImageConfig, MAX_LAYERS, Manifest, OCI_MANIFEST, Platform,
+};
 
 pub(crate) use archive::Archive;
 pub(crate) use engine::Engine;
@@ -93,6 +95,11 @@ impl Image {
             return Err(Error::msg(
                 "invalid image: the manifest and the configuration have different numbers of layers",
             ));
+        }
+        let layers = manifest.layers.len();
+        if layers > MAX_LAYERS {
+            let text = format!("the image has {layers} layers; at most {MAX_LAYERS} are allowed");
+            return Err(Error::msg(text).hint("combine instructions, or use a multi-stage build"));
         }
         if !config.platform.runs_on(platform) {
             let built = &config.platform;

@@ -71,6 +71,25 @@ fn a_saved_image_is_selected_from_all_its_platforms() {
 }
 
 #[test]
+fn a_saved_image_has_at_most_127_layers() {
+    let dir = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let open = |count: usize| {
+        let (tars, layers) = (vec![Digest::sha256(b"layer"); count], vec!["layer.tar"; count]);
+        let mut config = serde_json::to_value(Platform::host()).unwrap();
+        config["rootfs"] = serde_json::json!({"type": "layers", "diff_ids": tars});
+        write("config.json", &config.to_string());
+        write("layer.tar", "layer");
+        let saved = serde_json::json!([{"Config": "config.json", "Layers": layers}]);
+        write(SAVED_IMAGES, &saved.to_string());
+        Archive::open(dir.path()).unwrap().into_image(&Platform::host())
+    };
+    assert_eq!(open(127).unwrap().manifest.layers.len(), 127);
+    let error = open(128).unwrap_err().to_string();
+    assert!(error.contains("128 layers; at most 127"), "{error}");
+}
+
+#[test]
 fn invalid_archives_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("x");

@@ -4,10 +4,11 @@
 use std::ffi::CString;
 use std::fs;
 use std::io::{self, Read};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 use std::os::unix::fs::{DirBuilderExt, chown};
 use std::path::{Path, PathBuf};
 
+use kit_oci::MAX_LAYERS;
 use rustix::fs::CWD;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, MountAttrFlags, MountFlags, MoveMountFlags, UnmountFlags,
@@ -81,7 +82,7 @@ impl Overlay<'_> {
         match way {
             LayerMethod::Auto | LayerMethod::Descriptors => self.by_descriptors(),
             LayerMethod::Paths => self.attached(|paths| self.by_paths(paths)),
-            LayerMethod::Classic => self.attached(|paths| self.classic(paths)),
+            LayerMethod::Classic => self.attached(|paths| self.classic(paths.len())),
         }
     }
 
@@ -108,20 +109,9 @@ impl Overlay<'_> {
         self.create(&context)
     }
 
-    fn classic(&self, lowers: &[PathBuf]) -> Result<(), SetupError> {
-        let lower: Vec<_> = lowers.iter().rev().map(|path| path.display().to_string()).collect();
-        let options = format!(
-            "lowerdir={},upperdir={},workdir={}",
-            lower.join(":"),
-            self.scratch.join("upper").display(),
-            self.scratch.join("work").display()
-        );
-        if options.len() > CLASSIC_OPTIONS_MAX {
-            return Err(SetupError::because(
-                "mounting the root",
-                "too many layers for this kernel",
-            ));
-        }
+    fn classic(&self, layers: usize) -> Result<(), SetupError> {
+        let directory = fs::File::open(self.scratch.join("lower")).step("preparing the layers")?;
+        let options = classic_options(directory.as_raw_fd(), layers, self.scratch)?;
         let options = CString::new(options).map_err(io::Error::from).step("mounting the root")?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("overlay", self.scratch.join("root"), "overlay", flags, Some(options.as_c_str()))
@@ -188,6 +178,26 @@ impl Overlay<'_> {
     }
 }
 
+/// The options of mount(2) for the layers that are attached in the open directory `lower`. Full paths would overflow
+/// the options at about 40 layers. Relative ones would need another working directory, which all threads of the
+/// daemon share when it probes the kernel.
+fn classic_options(lower: RawFd, layers: usize, scratch: &Path) -> Result<String, SetupError> {
+    let paths: Vec<_> = (0..layers).rev().map(|at| format!("/proc/self/fd/{lower}/{at}")).collect();
+    let options = format!(
+        "lowerdir={},upperdir={},workdir={}",
+        paths.join(":"),
+        scratch.join("upper").display(),
+        scratch.join("work").display()
+    );
+    if options.len() > CLASSIC_OPTIONS_MAX {
+        let reason = format!(
+            "{layers} layers are too many for this kernel: use an image with at most {MAX_LAYERS}"
+        );
+        return Err(SetupError::because("mounting the root", &reason));
+    }
+    Ok(options)
+}
+
 /// Adds the kernel's message in the mount context to the error, if there is one.
 fn explained(context: &OwnedFd, error: rustix::io::Errno) -> io::Error {
     let mut text = [0; 512];
@@ -199,5 +209,19 @@ fn explained(context: &OwnedFd, error: rustix::io::Errno) -> io::Error {
             io::Error::new(error.kind(), format!("{error} ({})", said.trim()))
         }
         Ok(_) | Err(_) => error,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_largest_image_fits_into_one_page_of_options() {
+        let scratch = Path::new("/var/lib/flynn").join("x".repeat(400));
+        let options = classic_options(1023, MAX_LAYERS, &scratch).unwrap();
+        assert!(options.starts_with("lowerdir=/proc/self/fd/1023/126:/proc/self/fd/1023/125:"));
+        let error = classic_options(1023, 256, &scratch).unwrap_err().report();
+        assert!(error.contains("at most 127"), "{error}");
     }
 }
