@@ -1,5 +1,7 @@
 //! Resolves an image's USER with the image's own `/etc/passwd` and `/etc/group`.
 
+use crate::map_id;
+
 /// An unresolved USER: names or numeric IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
@@ -58,10 +60,10 @@ struct Group<'a> {
 }
 
 impl Accounts<'_> {
-    /// Resolves a user as Docker does: names must exist, numeric IDs need not.
+    /// Resolves a user as Docker does: names must exist, numeric IDs need not. High IDs are [mapped](map_id).
     pub fn resolve(&self, user: &User) -> Result<UserIds, UnknownUser> {
         let wanted = if user.name.is_empty() { "0" } else { &user.name };
-        let number = wanted.parse().ok();
+        let number = parse_id(wanted);
         let account = self.accounts().find(|it| it.name == wanted || Some(it.uid) == number);
         let uid = account.as_ref().map(|it| it.uid).or(number);
         let uid = uid.ok_or_else(|| unknown("user", wanted, "passwd"))?;
@@ -78,7 +80,7 @@ impl Accounts<'_> {
     }
 
     fn gid(&self, wanted: &str) -> Result<u32, UnknownUser> {
-        let number = wanted.parse().ok();
+        let number = parse_id(wanted);
         let group = self.groups().find(|it| it.name == wanted || Some(it.gid) == number);
         let gid = group.map(|it| it.gid).or(number);
         gid.ok_or_else(|| unknown("group", wanted, "group"))
@@ -93,7 +95,7 @@ impl Accounts<'_> {
         self.passwd.lines().filter_map(|line| {
             let fields: Vec<_> = line.split(':').collect();
             let [name, _, uid, gid, _, home, ..] = fields.as_slice() else { return None };
-            Some(Account { name, uid: uid.parse().ok()?, gid: gid.parse().ok()?, home })
+            Some(Account { name, uid: parse_id(uid)?, gid: parse_id(gid)?, home })
         })
     }
 
@@ -101,9 +103,13 @@ impl Accounts<'_> {
         self.group.lines().filter_map(|line| {
             let mut fields = line.split(':');
             let (name, gid) = (fields.next()?, fields.nth(1)?);
-            Some(Group { name, gid: gid.parse().ok()?, members: fields.next().unwrap_or_default() })
+            Some(Group { name, gid: parse_id(gid)?, members: fields.next().unwrap_or_default() })
         })
     }
+}
+
+fn parse_id(text: &str) -> Option<u32> {
+    text.parse().ok().map(map_id)
 }
 
 fn unknown(kind: &'static str, name: &str, file: &'static str) -> UnknownUser {
@@ -118,6 +124,20 @@ mod tests {
         passwd: "root:x:0:0:root:/root:/bin/sh\nweb:x:33:34::/srv:/bin/false\nbroken\n",
         group: "root:x:0:\nweb:x:34:\nlog:x:4:syslog,web\n",
     };
+
+    #[test]
+    fn high_ids_are_mapped() {
+        // Layers that an older version converted have the original IDs.
+        for passwd in ["app:x:1000650000:65536::/app:", "app:x:65207:65411::/app:"] {
+            let accounts = Accounts { passwd, group: "npm:x:1516583083:app" };
+            for user in ["app", "1000650000"] {
+                let found = accounts.resolve(&User::parse(user)).unwrap();
+                assert_eq!((found.uid, found.gid, found.groups), (65_207, 65_411, vec![65_015]));
+            }
+        }
+        let found = Accounts::default().resolve(&User::parse("1000650000:65536")).unwrap();
+        assert_eq!((found.uid, found.gid), (65_207, 65_411));
+    }
 
     #[test]
     fn users_resolve_as_in_docker() {

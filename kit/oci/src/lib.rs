@@ -5,6 +5,7 @@
 mod accounts;
 mod config;
 mod digest;
+mod ids;
 mod image;
 mod manifest;
 mod media;
@@ -18,6 +19,7 @@ mod wire;
 pub use accounts::{Accounts, UnknownUser, User, UserIds};
 pub use config::{ConfigError, Empty, HealthConfig, History, ImageConfig, RootFs, RunConfig};
 pub use digest::{Algorithm, Digest, DigestError, Hasher};
+pub use ids::{AccountFile, MAX_ID, map_high_id, map_id};
 pub use image::{ImageFacts, image_manifest};
 pub use manifest::{
     Descriptor, Document, DocumentError, Index, MAX_DOCUMENT, MAX_LAYERS, Manifest, NoPlatform,

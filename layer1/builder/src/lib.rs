@@ -18,6 +18,7 @@ mod environment;
 mod error;
 mod failure;
 mod fetch;
+mod high_ids;
 mod image;
 mod layout;
 mod leftovers;

@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
 
 use crate::config::User;
+use crate::high_ids;
 use crate::output::Output;
 
 /// The maximum lengths of a line and of captured output.
@@ -57,6 +58,7 @@ pub(crate) struct Program {
     directory: std::path::PathBuf,
     env: BTreeMap<String, OsString>,
     user: Option<User>,
+    skips_high_owners: bool,
 }
 
 impl Program {
@@ -67,11 +69,16 @@ impl Program {
         I::Item: AsRef<OsStr>,
     {
         let argv = argv.into_iter().map(|word| word.as_ref().to_owned()).collect();
-        Self { argv, directory: directory.to_owned(), env, user: None }
+        Self { argv, directory: directory.to_owned(), env, user: None, skips_high_owners: false }
     }
 
     pub(crate) fn user(self, user: Option<User>) -> Self {
         Self { user, ..self }
+    }
+
+    /// Makes changes to an owner outside the job's user namespace succeed without effect.
+    pub(crate) fn skip_high_owners(self) -> Self {
+        Self { skips_high_owners: true, ..self }
     }
 
     /// Runs the command, forwarding stdout line by line and stderr unbuffered.
@@ -129,7 +136,9 @@ impl Program {
         if let Some(user) = self.user {
             command.uid(user.uid).gid(user.gid);
         }
-        let child = command.spawn().map_err(|error| {
+        let child =
+            if self.skips_high_owners { high_ids::spawn(&mut command) } else { command.spawn() };
+        let child = child.map_err(|error| {
             io::Error::new(error.kind(), format!("cannot start {}: {error}", program.display()))
         })?;
         Ok(Group::new(child))

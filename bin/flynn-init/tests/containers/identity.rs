@@ -144,6 +144,32 @@ fn layers_and_volumes_keep_their_ids_with_every_layer_method() {
     }
 }
 
+#[test]
+fn the_largest_image_is_mounted_with_every_layer_method() {
+    for method in [LayerMethod::Auto, LayerMethod::Classic] {
+        let mut job = Job::new(&["owner", "/2", "/top"]);
+        for at in job.spec.layers.len()..127 {
+            let layer = job.dir.path().join(format!("layer-{at}"));
+            fs::create_dir(&layer).unwrap();
+            for name in [at.to_string(), "top".to_owned()] {
+                fs::write(layer.join(&name), "x").unwrap();
+                chown(layer.join(&name), Some(u32::try_from(at).unwrap()), Some(0)).unwrap();
+                fs::set_permissions(layer.join(&name), fs::Permissions::from_mode(0o600)).unwrap();
+            }
+            job.spec.layers.push(layer);
+        }
+        let outcome = job.with(|spec| spec.layer_method = method).run();
+        assert_eq!(outcome.text(), "2 0 600 /2\n126 0 600 /top\n", "{method:?}: {}", outcome.init);
+    }
+}
+
+#[test]
+fn a_user_above_the_range_is_mapped() {
+    let job = Job::new(&["id"]);
+    let outcome = job.with(|spec| spec.user = "1000650000:0".to_owned()).run();
+    assert_eq!(outcome.text(), "65207 0\n", "{}", outcome.init);
+}
+
 /// The major and minor version of the kernel.
 fn kernel() -> (u32, u32) {
     let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();

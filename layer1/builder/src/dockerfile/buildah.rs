@@ -228,7 +228,7 @@ impl<'a> Buildah<'a> {
         let mut argv = vec![OsString::from(&self.dockerfile.program)];
         argv.extend(options.into_iter().flat_map(|(name, value)| [name.into(), value]));
         argv.extend(words.iter().cloned());
-        Program::new(argv, &self.build.layout.work, env)
+        Program::new(argv, &self.build.layout.work, env).skip_high_owners()
     }
 }
 

@@ -2,6 +2,8 @@
 
 use std::io::{self, Write};
 
+use kit_oci::MAX_ID;
+
 use super::logins;
 
 /// How buildah begins its errors about an image's registry.
@@ -9,6 +11,8 @@ const PULLING: &str = "initializing source docker://";
 /// What registries say when a login would help.
 const REFUSALS: [&str; 5] =
     ["unauthorized", "denied", "authentication required", "toomanyrequests", "invalid username"];
+/// How buildah reports a `USER` that the job's user namespace does not have.
+const INVALID_IDS: [&str; 2] = ["ID: invalid argument", "groups list: invalid argument"];
 
 /// A filter for buildah's stderr. It expects whole lines.
 pub(super) struct WithHints<W>(pub(super) W);
@@ -32,6 +36,12 @@ fn with_hint(line: &str) -> Option<String> {
             "{line}hint: check the image's name, or log in: flynn env set {variable}=USER:PASSWORD@HOST\n"
         ));
     }
+    if line.starts_with("error setting ") && INVALID_IDS.iter().any(|text| line.contains(text)) {
+        return Some(format!(
+            "{line}hint: commands can run only with user and group IDs up to {MAX_ID}: \
+             put `USER root` before this RUN, or write the ID as a number in USER\n"
+        ));
+    }
     let (_, rest) = line.split_once(r#"level=warning msg="missing \""#)?;
     let (name, _) = rest.split_once(r#"\" build argument"#)?;
     Some(format!("       ARG {name} is empty. To set it: flynn env set {name}=VALUE\n"))
@@ -49,5 +59,10 @@ mod tests {
             "ARG A is empty. To set it: flynn env set A=VALUE"
         );
         assert_eq!(with_hint("permission denied\n"), None);
+    }
+
+    #[test]
+    fn a_high_user_names_the_limit() {
+        assert!(with_hint("error setting UID: invalid argument\n").unwrap().contains("65535"));
     }
 }

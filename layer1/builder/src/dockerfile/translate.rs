@@ -1,6 +1,7 @@
 //! Translates a Dockerfile for Docker's BuildKit into one for buildah 1.39, and finds what cannot be built.
 
 mod copy;
+mod owners;
 mod run;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -234,7 +235,8 @@ fn used_stages(stages: &[Stage], target: Option<&str>) -> Result<BTreeSet<usize>
 }
 
 impl Translator<'_> {
-    fn instruction(&mut self, instruction: Instruction) -> Translated {
+    fn instruction(&mut self, mut instruction: Instruction) -> Translated {
+        self.map_owners(&mut instruction);
         let known = INSTRUCTIONS.iter().find(|(keyword, _)| *keyword == instruction.keyword);
         let (keyword, flags) =
             known.ok_or_else(|| format!("unknown instruction {}", instruction.keyword))?;

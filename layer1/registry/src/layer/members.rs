@@ -3,6 +3,7 @@
 
 use std::io::{self, Read, Write};
 
+use kit_oci::map_id;
 use kit_units::Bytes;
 use tar::{EntryType, Header};
 
@@ -36,6 +37,13 @@ pub(crate) struct Attributes {
     pub(crate) uid: u64,
     pub(crate) gid: u64,
     pub(crate) time: u64,
+}
+
+impl Attributes {
+    /// With an owner that a job's user namespace has. No high ID becomes root, so setuid and setgid bits can stay.
+    pub(crate) fn mapped(self) -> Self {
+        Self { uid: map_id(self.uid).into(), gid: map_id(self.gid).into(), ..self }
+    }
 }
 
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Converts pushed archives to layers and stores them in the blob store. A layer's ID is the digest of its uncompressed
-//! archive, so identical layers are converted once and shared between images and apps. If an unverified file
-//! has that ID, the digest of the new file is used instead.
+//! archive, so identical layers are converted once and shared between images and apps. If an unverified or
+//! outdated file has that ID, the digest of the new file is used instead.
 
 mod error;
 mod members;
@@ -27,7 +27,7 @@ use crate::store::{Replace, Store};
 pub(crate) use error::LayerError;
 pub(crate) use tree::LayerLimits;
 
-use squash::{Squashed, archive_digest, squash};
+use squash::{Squashed, inspect, squash};
 
 /// Creates and finds layers. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -47,6 +47,9 @@ struct Description {
     /// Whether the layer was compared with its archive. Others may be corrupt, and are converted again.
     #[serde(default)]
     verified: bool,
+    /// Whether the layer is known to have no IDs above the range of jobs. Others are converted again if they have.
+    #[serde(default)]
+    ids_mapped: bool,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -88,33 +91,45 @@ impl Layers {
 
     /// The layer of an archive, by the digest of its uncompressed form.
     pub(crate) async fn find(&self, tar: &Digest) -> Result<Option<Layer>, ClientError> {
+        Ok(self.verified(tar).await?.filter(|known| known.ids_mapped).map(|known| known.layer))
+    }
+
+    /// The description of an archive's layer, if the layer is verified and its file exists.
+    async fn verified(&self, tar: &Digest) -> Result<Option<Description>, ClientError> {
         let Some(text) = self.store.read(&names::layer_description(tar)).await? else {
             return Ok(None);
         };
-        let Ok(Description { layer, verified: true }) = serde_json::from_slice(&text.bytes) else {
-            return Ok(None);
-        };
+        let known = serde_json::from_slice::<Description>(&text.bytes).ok();
+        let Some(known) = known.filter(|known| known.verified) else { return Ok(None) };
         // Descriptions and files are deleted one after the other.
-        let size = self.store.size(&names::layer(&layer.id)).await?;
-        Ok(Some(layer).filter(|layer| size == Some(layer.length)))
+        let size = self.store.size(&names::layer(&known.layer.id)).await?;
+        Ok(Some(known).filter(|known| size == Some(known.layer.length)))
     }
 
     /// Converts an archive and stores the layer. `tar` is the expected digest of the uncompressed archive.
     pub(crate) async fn make(&self, mut archive: File, tar: &Digest) -> Result<Layer, MakeError> {
         let _alone = self.locks.lock(tar).await;
-        let known = self.find(tar).await?;
-        let slot = self.slots.clone().acquire_owned().await;
         let (dir, limits) = (self.dir.clone(), self.limits);
-        if let Some(known) = known {
+        if let Some(known) = self.verified(tar).await? {
+            let mut archive = archive.try_clone().map_err(LayerError::local("read the archive"))?;
+            let slot = self.slots.clone().acquire_owned().await;
             let hashing = tokio::task::spawn_blocking(move || {
                 let _slot = slot;
-                archive_digest(&mut archive, limits.layer(), limits.conversion)
+                inspect(&mut archive, limits.layer(), limits.conversion)
             });
-            if hashing.await?? != *tar {
+            let (digest, has_high_ids) = hashing.await??;
+            if digest != *tar {
                 return Err(LayerError::Digest { want: tar.to_string() }.into());
             }
-            return Ok(known);
+            if known.ids_mapped {
+                return Ok(known.layer);
+            }
+            if !has_high_ids {
+                self.describe(tar, &known.layer).await?;
+                return Ok(known.layer);
+            }
         }
+        let slot = self.slots.clone().acquire_owned().await;
         let squashing = tokio::task::spawn_blocking(move || {
             let _slot = slot;
             squash(&mut archive, &dir, limits.layer(), limits.conversion)
@@ -134,14 +149,19 @@ impl Layers {
                 // Another instance stored it first.
                 return Ok(known);
             }
-            // The existing file is not verified, but releases may reference it.
+            // The existing file is not verified or has high IDs, but releases may reference it.
             layer.id = content_id;
             self.store.put_file(&names::layer(&layer.id), &file, Replace::Nothing).await?;
         }
-        let description = Description { layer: layer.clone(), verified: true };
-        let text = serde_json::to_vec(&description).map_err(ClientError::Encode)?;
-        self.store.put(&names::layer_description(&tar), "application/json", text).await?;
+        self.describe(&tar, &layer).await?;
         tracing::info!(%tar, bytes = layer.length, "layer created");
         Ok(layer)
+    }
+
+    async fn describe(&self, tar: &Digest, layer: &Layer) -> Result<(), ClientError> {
+        let description = Description { layer: layer.clone(), verified: true, ids_mapped: true };
+        let text = serde_json::to_vec(&description).map_err(ClientError::Encode)?;
+        self.store.put(&names::layer_description(tar), "application/json", text).await?;
+        Ok(())
     }
 }

@@ -1,8 +1,10 @@
 //! Rewrites an OCI layer for overlayfs. OCI whiteouts (`.wh.NAME`) become character devices 0/0, and opaque markers
-//! (`.wh..wh..opq`) become an extended attribute. Nothing is extracted, so no path can escape.
+//! (`.wh..wh..opq`) become an extended attribute. Nothing is extracted, so no path can escape. User and group IDs
+//! above the range of jobs are mapped into it, both as owners and in the account files.
 
 use std::io::{Read, Write};
 
+use kit_oci::AccountFile;
 use tar::EntryType;
 
 use super::error::{LayerError, shown};
@@ -16,6 +18,8 @@ const DELETED: &[u8] = b".wh.";
 const OPAQUE: &[u8] = b".wh..wh..opq";
 /// The prefix of other AUFS metadata files, which are dropped.
 const AUFS: &[u8] = b".wh..wh.";
+/// The largest account file whose IDs are mapped, and the most that a host reads of one.
+const MAX_ACCOUNT_FILE: u64 = 1 << 20;
 
 /// Writes the layer. If an entry replaces one that was written already, the output is incomplete, and the caller must
 /// call [`rewrite_planned`] with the returned plan.
@@ -61,7 +65,7 @@ pub(crate) fn rewrite_planned(
         let link = if member.kind.is_symlink() { &member.link[..] } else { &[] };
         write(&mut writer, &member, name, link, &mut members)?;
         for other in others {
-            let head = writer.head(EntryType::Link, other, name, member.attributes, 0);
+            let head = writer.head(EntryType::Link, other, name, member.attributes.mapped(), 0);
             head.map_err(LayerError::Write)?;
         }
     }
@@ -92,7 +96,7 @@ fn record(tree: &mut Tree, member: &Member, number: u64) -> Result<Option<Names>
         tracing::trace!(name = %shown(&name), "skipping the root or a device");
     } else if kind.is_dir() {
         // Directories are written last, when it is known whether they are opaque.
-        tree.directory(&name, member.attributes)?;
+        tree.directory(&name, member.attributes.mapped())?;
     } else if kind.is_hard_link() {
         let (target, number) = hard_link(tree, &name, &member.link)?;
         tree.leaf(&name, number)?;
@@ -127,10 +131,43 @@ fn write<W: Write, R: Read>(
     link: &[u8],
     data: &mut Members<R>,
 ) -> Result<(), LayerError> {
-    let head = writer.head(member.kind, name, link, member.attributes, member.size);
+    let accounts = account_file(member, name);
+    let content = accounts.map(|file| read(member, data).map(|content| file.map_ids(&content)));
+    let content = content.transpose()?;
+    let size = content.as_ref().map_or(member.size, |content| content.len() as u64);
+    let head = writer.head(member.kind, name, link, member.attributes.mapped(), size);
     head.map_err(LayerError::Write)?;
-    data.copy(member, &mut writer.out)?;
-    writer.pad(member.size).map_err(LayerError::Write)
+    match content {
+        Some(content) => writer.out.write_all(&content).map_err(LayerError::Write)?,
+        None => data.copy(member, &mut writer.out)?,
+    }
+    writer.pad(size).map_err(LayerError::Write)
+}
+
+/// Reads the whole archive, and returns whether rewriting it would map any ID.
+pub(crate) fn has_high_ids(from: impl Read, limits: LayerLimits) -> Result<bool, LayerError> {
+    let (mut members, mut found) = (Members::new(from, limits.size), false);
+    while let Some(member) = members.next()? {
+        found |= member.attributes.mapped() != member.attributes;
+        match account_file(&member, &clean(&member.name).unwrap_or_default()) {
+            Some(file) => {
+                let content = read(&member, &mut members)?;
+                found |= file.map_ids(&content) != content;
+            }
+            None => members.skip(&member)?,
+        }
+    }
+    members.drain().map(|()| found)
+}
+
+fn account_file(member: &Member, name: &[u8]) -> Option<AccountFile> {
+    AccountFile::from_path(name).filter(|_| member.size <= MAX_ACCOUNT_FILE)
+}
+
+fn read<R: Read>(member: &Member, data: &mut Members<R>) -> Result<Vec<u8>, LayerError> {
+    let mut content = Vec::new();
+    data.copy(member, &mut content)?;
+    Ok(content)
 }
 
 /// Writes the directories, the whiteouts and the end of the archive.

@@ -13,7 +13,7 @@ use kit_squashfs::Times;
 use tempfile::TempPath;
 
 use super::error::LayerError;
-use super::rewrite::{rewrite, rewrite_planned};
+use super::rewrite::{has_high_ids, rewrite, rewrite_planned};
 use super::tree::LayerLimits;
 
 /// Metadata of a layer: the tar that it was made from. The controller deletes a layer's description by it.
@@ -57,16 +57,15 @@ pub(crate) fn squash(
     }
 }
 
-/// The digest of an archive's uncompressed form.
-pub(crate) fn archive_digest(
+/// The digest of an archive's uncompressed form, and whether the archive has IDs that must be mapped.
+pub(crate) fn inspect(
     archive: &mut File,
     limits: LayerLimits,
     timeout: Duration,
-) -> Result<Digest, LayerError> {
+) -> Result<(Digest, bool), LayerError> {
     let mut source = Source::open(archive, limits.size.0, Instant::now() + timeout, timeout)?;
-    let read = io::copy(&mut source, &mut io::sink());
-    read.map_err(|error| source.explain(LayerError::Read(error)))?;
-    source.finish()
+    let found = has_high_ids(&mut source, limits).map_err(|error| source.explain(error))?;
+    Ok((source.finish()?, found))
 }
 
 fn describe(path: TempPath, tar: Digest) -> Result<Squashed, LayerError> {

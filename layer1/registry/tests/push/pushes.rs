@@ -79,6 +79,38 @@ async fn an_unverified_layer_is_converted_again_and_keeps_its_file() {
 }
 
 #[tokio::test]
+async fn an_older_layer_is_converted_again_only_if_it_has_high_ids() {
+    let world = World::start().await;
+    let archives = [0, 1_516_583_083].map(|uid| {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(0);
+        header.set_mode(0o600);
+        header.set_uid(uid);
+        let mut archive = tar::Builder::new(Vec::new());
+        archive.append_data(&mut header, "run", std::io::empty()).unwrap();
+        archive.into_inner().unwrap()
+    });
+    let image = Image::from_archives(&archives, &json!({"Cmd": ["/run"]}), "amd64");
+    for tar in image.tars.iter().map(|tar| tar.hex()) {
+        let described = json!({
+            "id": tar, "type": "application/vnd.flynn.image.squashfs.v1", "length": 3,
+            "hashes": {"sha512_256": tar}, "meta": {"tar.layer_id": tar}, "verified": true,
+        });
+        world.files.put(&format!("/tarreceive/layers/{tar}.squashfs"), b"old".to_vec());
+        world.files.put(&format!("/tarreceive/layers/{tar}.json"), described.to_string().into());
+    }
+    for tag in ["first", "second"] {
+        assert_eq!(world.push(NAME, tag, &image).await.status, StatusCode::CREATED);
+    }
+    let artifact = world.controller.state().artifacts[0].clone();
+    let layers = &artifact["manifest"]["rootfs"][0]["layers"];
+    assert_eq!(layers[0]["id"], image.tars[0].hex());
+    assert_ne!(layers[1]["id"], image.tars[1].hex());
+    assert_eq!(world.files.stored(".squashfs"), 1);
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn push_waits_for_other_deployments() {
     let world = World::start().await;
     world.controller.state().conflicts = 2;

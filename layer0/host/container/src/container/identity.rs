@@ -1,7 +1,7 @@
 //! Who a job's program runs as: numbers of its description, or a name that the image's own accounts
 //! know.
 
-use kit_oci::{Accounts, User};
+use kit_oci::{Accounts, MAX_ID, User};
 
 use super::InRoot;
 use crate::error::SetupError;
@@ -21,6 +21,11 @@ impl Identity {
     /// Reads the image's accounts only if the description names a user.
     pub(crate) fn resolve(spec: &JobSpec, root: &InRoot<'_>) -> Result<Self, SetupError> {
         if spec.user.is_empty() {
+            let id = spec.uid.max(spec.gid);
+            if spec.user_namespace.is_some() && id > MAX_ID {
+                let reason = format!("invalid user or group ID {id}: expected at most {MAX_ID}");
+                return Err(SetupError::because("finding the user", &reason));
+            }
             return Ok(Self { uid: spec.uid, gid: spec.gid, groups: Vec::new(), home: None });
         }
         let (passwd, group) = (root.read_text("etc/passwd")?, root.read_text("etc/group")?);

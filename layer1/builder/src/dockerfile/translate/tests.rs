@@ -53,6 +53,21 @@ fn buildkit_features_are_rewritten() {
 }
 
 #[test]
+fn high_ids_are_mapped_or_reported() {
+    let mapped = stage("COPY --chown=app:65536 a /b\nUSER 1000650000:0");
+    assert_eq!(mapped.as_deref(), Ok("COPY --chown=app:65411 a /b\nUSER 65207:0"));
+    for (text, count) in [
+        ("RUN useradd --uid=1000650000 app", 1),
+        ("RUN true && chown -R 0:65536 /app", 1),
+        ("ARG APP_UID=100000", 1),
+        ("RUN chown 65535 /app && sleep 100000", 0),
+    ] {
+        let warnings = translated(&format!("FROM a\n{text}"), None, "").unwrap().warnings;
+        assert_eq!(warnings.iter().filter(|text| text.contains("up to 65535")).count(), count);
+    }
+}
+
+#[test]
 fn secrets_are_the_apps_variables() {
     let env = "RUN --mount=type=secret,id=NPM_TOKEN.T.sh,mode=0444";
     let source = ". /run/secrets/NPM_TOKEN.T.sh;";

@@ -93,6 +93,42 @@ fn whiteouts_are_converted_for_overlayfs() {
 }
 
 #[test]
+fn high_ids_are_mapped_in_owners_and_account_files() {
+    let high = Attributes { mode: 0o6750, uid: 1_516_583_083, gid: 65_536, ..PLAIN };
+    let mut writer = Writer::new(Vec::new());
+    writer.directory(b"directory", high, false).unwrap();
+    writer.head(Regular, b"file", b"", high, 0).unwrap();
+    writer.head(Link, b"link", b"file", high, 0).unwrap();
+    let records = b"18 uid=1516583083\n13 gid=65536\n";
+    writer.head(EntryType::XHeader, b"pax", b"", PLAIN, 31).unwrap();
+    writer.out.extend(records);
+    writer.pad(31).unwrap();
+    writer.head(Regular, b"extended", b"", Attributes { mode: 0o6750, ..PLAIN }, 0).unwrap();
+    assert!(has_high_ids(&writer.out[..], BOUNDS).unwrap());
+    let mut out = Vec::new();
+    assert!(rewrite(&writer.out[..], &mut out, BOUNDS).unwrap().is_none());
+    let (mut members, mut found) = (Members::new(&out[..], BOUNDS.size), Vec::new());
+    while let Some(member) = members.next().unwrap() {
+        found.push(member.attributes);
+    }
+    assert_eq!(found, [Attributes { uid: 65_015, gid: 65_411, ..high }; 4]);
+
+    let accounts = [
+        (Regular, "./etc/passwd", "app:x:1000650000:0::/:"),
+        (Regular, "etc/group", "app:x:65536:"),
+        (Regular, "srv/etc/group", "app:x:65536:"),
+    ];
+    let want = [
+        "0 etc/passwd app:x:65207:0::/:",
+        "0 etc/group app:x:65411:",
+        "0 srv/etc/group app:x:65536:",
+    ];
+    assert_eq!(rewritten(&accounts, BOUNDS).unwrap()[..3], want);
+    assert!(has_high_ids(&archive(&accounts[..1])[..], BOUNDS).unwrap());
+    assert!(!has_high_ids(&archive(&accounts[2..])[..], BOUNDS).unwrap());
+}
+
+#[test]
 fn last_duplicate_entry_wins() {
     let members = [(Regular, "a", "old"), (Regular, "b", "b"), (Regular, "./a", "new")];
     assert_eq!(rewritten(&members, BOUNDS).unwrap(), ["0 b b", "0 a new"]);
