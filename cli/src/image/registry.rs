@@ -2,16 +2,19 @@
 //! others HTTPS.
 
 pub(crate) mod challenge;
+mod download;
+mod retry;
 
+use std::collections::BTreeMap;
 use std::io::Write as _;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, TryStreamExt as _};
-use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, WWW_AUTHENTICATE};
-use http::{HeaderName, Method, StatusCode};
+use futures_util::StreamExt as _;
+use http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION, RANGE, WWW_AUTHENTICATE};
+use http::{HeaderName, Method, StatusCode, Uri};
 use kit_http::{Client, Request, Response, encode_component};
 use kit_ids::ArtifactId;
 use kit_oci::{
@@ -27,12 +30,13 @@ use crate::environment::Environment;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
 use challenge::Challenge;
+use retry::{Retries, retry_after};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Includes storing the layer, which finishes before the response.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(3600);
-/// How long a registry may send nothing within a layer.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Requests for one object: one without and one with a token, at each registry that it is redirected to.
+const MAX_CHALLENGES: usize = 8;
 /// Attempts per layer upload.
 const ATTEMPTS: u32 = 3;
 /// The tag for pushed images. Releases refer to them by digest.
@@ -40,15 +44,44 @@ const TAG: &str = "latest";
 /// The ID of the artifact created from the image.
 const ARTIFACT: HeaderName = HeaderName::from_static("flynn-artifact");
 
-#[derive(Debug)]
+#[derive(Clone)]
 pub(crate) struct Registry {
     http: Client,
     /// The name used in messages.
     host: String,
     repository: String,
     login: Option<Login>,
-    /// The `Authorization` header obtained after a challenge.
-    authorization: Option<String>,
+    /// Has the credentials of the registries that this one redirects to.
+    environment: Option<Environment>,
+    /// The `Authorization` headers obtained after challenges.
+    authorizations: BTreeMap<Scope, String>,
+}
+
+impl std::fmt::Debug for Registry {
+    /// Secrets stay out of logs.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.name())
+    }
+}
+
+/// What a token is valid for: one repository of one server.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Scope {
+    is_https: bool,
+    host: String,
+    repository: String,
+}
+
+impl Scope {
+    /// `repository` applies if the URL names none.
+    fn new(url: &Uri, repository: &str) -> Self {
+        let named = url.path().strip_prefix("/v2/").and_then(|path| path.rsplitn(3, '/').nth(2));
+        Self {
+            is_https: url.scheme_str() == Some("https"),
+            host: url.authority().map(ToString::to_string).unwrap_or_default(),
+            repository: named.unwrap_or(repository).to_owned(),
+        }
+    }
 }
 
 #[derive(Default, Deserialize)]
@@ -85,7 +118,8 @@ impl Registry {
             host: reference.registry.clone(),
             repository: reference.repository.to_string(),
             login: login::find(&reference.registry, environment)?,
-            authorization: None,
+            environment: Some(environment.clone()),
+            authorizations: BTreeMap::new(),
         })
     }
 
@@ -96,7 +130,8 @@ impl Registry {
             host: cluster.image_url.clone(),
             repository,
             login: None,
-            authorization: None,
+            environment: None,
+            authorizations: BTreeMap::new(),
         })
     }
 
@@ -109,10 +144,7 @@ impl Registry {
         let types = [OCI_INDEX, DOCKER_INDEX, OCI_MANIFEST, DOCKER_MANIFEST].join(", ");
         let mut name = name.to_owned();
         for _ in 0..MAX_INDEXES {
-            let response = self.get(&["manifests", &name], &types).await?;
-            let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
-            let kind = kind.unwrap_or_default().to_owned();
-            let document = response.bytes().await?.to_vec();
+            let (kind, document) = self.read(&self.path(&["manifests", &name]), &types).await?;
             self.check(&name, &document)?;
             match follow(&document, &kind, platform)? {
                 Step::Image(manifest) => return Ok((document, *manifest)),
@@ -125,15 +157,16 @@ impl Registry {
     /// A small blob, such as a configuration.
     pub(crate) async fn document(&mut self, digest: &Digest) -> Result<Vec<u8>> {
         let name = digest.to_string();
-        let document = self.get(&["blobs", &name], "*/*").await?.bytes().await?.to_vec();
+        let (_, document) = self.read(&self.path(&["blobs", &name]), "*/*").await?;
         self.check(&name, &document)?;
         Ok(document)
     }
 
     /// Streams a blob. The caller must verify its digest.
     pub(crate) async fn open_blob(&mut self, digest: &Digest) -> Result<Blob> {
-        let response = self.get(&["blobs", &digest.to_string()], "*/*").await?;
-        Ok(response.into_stream(Some(IDLE_TIMEOUT)).map_err(std::io::Error::other).boxed())
+        let path = self.path(&["blobs", &digest.to_string()]);
+        let response = self.get(&path, "*/*", 0).await?;
+        Ok(download::resuming(self.clone(), path, response))
     }
 
     /// Downloads an image's layers into `dir`, and returns its configuration too.
@@ -176,38 +209,115 @@ impl Registry {
         format!("/v2/{}/{}", self.repository, rest.join("/"))
     }
 
-    /// Sends a GET, and retries once with credentials after a challenge.
-    async fn get(&mut self, rest: &[&str], accept: &str) -> Result<Response> {
-        let path = self.path(rest);
-        let mut response = self.send_get(&path, accept).await?;
-        if response.status() == StatusCode::UNAUTHORIZED
-            && let Some(authorization) = self.authorize(&response).await?
-        {
-            self.authorization = Some(authorization);
-            response = self.send_get(&path, accept).await?;
-        }
-        if response.status().is_success() {
-            Ok(response)
-        } else {
-            Err(self.error_from(response).await)
+    /// The `Content-Type` and the body of a small object.
+    async fn read(&mut self, path: &str, accept: &str) -> Result<(String, Vec<u8>)> {
+        let mut retries = Retries::new();
+        loop {
+            let response = self.get(path, accept, 0).await?;
+            let kind = response.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
+            let kind = kind.unwrap_or_default().to_owned();
+            match response.bytes().await {
+                Ok(body) => return Ok((kind, body.to_vec())),
+                Err(error) => {
+                    if !retries.after_error(&error).await {
+                        return Err(error.into());
+                    }
+                }
+            }
         }
     }
 
-    async fn send_get(&self, path: &str, accept: &str) -> Result<Response> {
-        let mut request = Request::get(path).header(ACCEPT, accept)?;
-        if let Some(authorization) = &self.authorization {
-            request = request.header(AUTHORIZATION, authorization)?;
+    /// Requests an object from `offset` on, and authenticates to the server that challenges the request. After a
+    /// redirect that is another registry, which gets only its own credentials: the HTTP client drops `Authorization`
+    /// between servers, so the request is repeated at the URL that responded.
+    async fn get(&mut self, path: &str, accept: &str, offset: usize) -> Result<Response> {
+        let (mut url, mut scope) = (path.to_owned(), self.own_scope());
+        let mut renewed = Vec::new();
+        for _ in 0..MAX_CHALLENGES {
+            let authorization = self.authorizations.get(&scope);
+            let request = || -> Result<Request> {
+                let mut request = Request::get(&url).header(ACCEPT, accept)?;
+                if let Some(authorization) = authorization {
+                    request = request.header(AUTHORIZATION, authorization)?;
+                }
+                if offset > 0 {
+                    request = request.header(RANGE, &format!("bytes={offset}-"))?;
+                }
+                Ok(request)
+            };
+            let response = self.send(request).await?;
+            if response.status().is_success() {
+                return Ok(response);
+            }
+            let challenger = Scope::new(response.url(), &self.repository);
+            if response.status() != StatusCode::UNAUTHORIZED || renewed.contains(&challenger) {
+                return Err(self.error_from(response).await);
+            }
+            let has_unused_token =
+                challenger != scope && self.authorizations.contains_key(&challenger);
+            (url, scope) = (response.url().to_string(), challenger);
+            if has_unused_token {
+                continue;
+            }
+            let Some(authorization) = self.authorize(&scope, challenge(&response)).await? else {
+                return Err(self.error_from(response).await);
+            };
+            self.authorizations.insert(scope.clone(), authorization);
+            renewed.push(scope.clone());
         }
-        Ok(self.http.send_raw(request).await?)
+        Err(Error::msg(format!("{} redirects to too many other registries", self.host)))
     }
 
-    /// The `Authorization` header for the response's challenge, or `None` without suitable credentials.
-    async fn authorize(&self, response: &Response) -> Result<Option<String>> {
-        let mut challenges = response.headers().get_all(WWW_AUTHENTICATE).into_iter();
-        let challenge = challenges.find_map(|text| Challenge::parse(text.to_str().ok()?));
-        match (challenge, &self.login) {
-            (Some(Challenge::Bearer { realm, service }), _) => {
-                self.token(&realm, &service).await.map(|token| Some(format!("Bearer {token}")))
+    /// Sends a request, and again after a rate limit, a server error or a connection error.
+    async fn send(&self, request: impl Fn() -> Result<Request> + Send) -> Result<Response> {
+        let mut retries = Retries::new();
+        loop {
+            let attempt = request()?;
+            let result = self.http.send_raw(attempt).await;
+            let is_repeated = match &result {
+                Ok(response) => retries.after_status(response.status(), response.headers()).await,
+                Err(error) => retries.after_error(error).await,
+            };
+            if !is_repeated {
+                return Ok(result?);
+            }
+        }
+    }
+
+    fn own_scope(&self) -> Scope {
+        Scope { repository: self.repository.clone(), ..Scope::new(self.http.base(), "") }
+    }
+
+    /// The name under which Docker stores the credentials of a server.
+    fn login_name(&self, scope: &Scope) -> String {
+        match scope.host.as_str() {
+            host if host == self.own_scope().host => self.host.clone(),
+            "registry-1.docker.io" | "index.docker.io" => "docker.io".to_owned(),
+            host => host.to_owned(),
+        }
+    }
+
+    /// The `Authorization` header for a server's challenge, or `None` without suitable credentials.
+    async fn authorize(
+        &self,
+        scope: &Scope,
+        challenge: Option<Challenge>,
+    ) -> Result<Option<String>> {
+        let (own, name) = (self.own_scope(), self.login_name(scope));
+        let is_other = scope.host != own.host;
+        if !scope.is_https && (own.is_https || (is_other && !is_loopback(&scope.host))) {
+            return Err(Error::msg(format!(
+                "refusing to authenticate to {name}: it does not use HTTPS"
+            )));
+        }
+        let login = match &self.environment {
+            Some(environment) if is_other => login::find(&name, environment)?,
+            Some(_) | None => self.login.clone(),
+        };
+        match (challenge, login) {
+            (Some(Challenge::Bearer { realm, service }), login) => {
+                let token = self.token(scope, &realm, &service, login.as_ref()).await?;
+                Ok(Some(format!("Bearer {token}")))
             }
             (Some(Challenge::Basic), Some(Login::Password(password))) => {
                 Ok(Some(format!("Basic {password}")))
@@ -217,44 +327,72 @@ impl Registry {
     }
 
     /// Requests a pull token, with credentials if there are any.
-    async fn token(&self, realm: &str, service: &str) -> Result<String> {
-        if !realm.starts_with("https://") && self.http.base().scheme_str() == Some("https") {
+    async fn token(
+        &self,
+        scope: &Scope,
+        realm: &str,
+        service: &str,
+        login: Option<&Login>,
+    ) -> Result<String> {
+        let name = self.login_name(scope);
+        let is_allowed =
+            realm.starts_with("https://") || (!scope.is_https && realm.starts_with("http://"));
+        if !is_allowed {
             return Err(Error::msg(format!(
-                "refusing to authenticate to {}: its token endpoint does not use HTTPS",
-                self.host
+                "refusing to authenticate to {name}: its token endpoint does not use HTTPS"
             )));
         }
-        let scope = format!("repository:{}:pull", self.repository);
+        let access = format!("repository:{}:pull", scope.repository);
         let query =
-            format!("service={}&scope={}", encode_component(service), encode_component(&scope));
+            format!("service={}&scope={}", encode_component(service), encode_component(&access));
         let url = append_query(realm, &query);
-        let request = match &self.login {
-            Some(Login::Token(token)) => {
-                let token = encode_component(token);
-                let form = format!(
-                    "{query}&grant_type=refresh_token&client_id=flynn&refresh_token={token}"
-                );
-                Request::new(Method::POST, realm)
-                    .header(CONTENT_TYPE, "application/x-www-form-urlencoded")?
-                    .body(form)
-            }
-            Some(Login::Password(password)) => {
-                Request::get(&url).header(AUTHORIZATION, &format!("Basic {password}"))?
-            }
-            None => Request::get(&url),
+        let request = || -> Result<Request> {
+            Ok(match login {
+                Some(Login::Token(token)) => {
+                    let token = encode_component(token);
+                    let form = format!(
+                        "{query}&grant_type=refresh_token&client_id=flynn&refresh_token={token}"
+                    );
+                    Request::new(Method::POST, realm)
+                        .header(CONTENT_TYPE, "application/x-www-form-urlencoded")?
+                        .body(form)
+                }
+                Some(Login::Password(password)) => {
+                    Request::get(&url).header(AUTHORIZATION, &format!("Basic {password}"))?
+                }
+                None => Request::get(&url),
+            })
         };
-        let response = self.http.send_raw(request).await?;
-        if !response.status().is_success() {
-            return Err(self.error_from(response).await);
+        let mut retries = Retries::new();
+        loop {
+            let response = self.send(request).await?;
+            if !response.status().is_success() {
+                return Err(self.error_at(&name, response).await);
+            }
+            match response.json::<TokenResponse>().await {
+                Ok(body) if body.token.is_empty() => return Ok(body.access_token),
+                Ok(body) => return Ok(body.token),
+                Err(error) => {
+                    if !retries.after_error(&error).await {
+                        return Err(error.into());
+                    }
+                }
+            }
         }
-        let body: TokenResponse = response.json().await?;
-        let token = if body.token.is_empty() { body.access_token } else { body.token };
-        Ok(token)
     }
 
     /// Converts an error response into a message.
     async fn error_from(&self, response: Response) -> Error {
-        let (name, host, status) = (self.name(), &self.host, response.status());
+        let is_challenge = response.status() == StatusCode::UNAUTHORIZED;
+        let challenger = self.login_name(&Scope::new(response.url(), ""));
+        self.error_at(if is_challenge { &challenger } else { &self.host }, response).await
+    }
+
+    /// `host` is the registry to log in to.
+    async fn error_at(&self, host: &str, response: Response) -> Error {
+        let (name, status) = (self.name(), response.status());
+        let later = retry_after(response.headers())
+            .map_or_else(|| "later".to_owned(), |delay| format!("in {} s", delay.as_secs()));
         let detail = response.bytes().await.unwrap_or_default();
         let detail = serde_json::from_slice::<ErrorResponse>(&detail).ok();
         let detail = detail.and_then(|body| body.errors.into_iter().next());
@@ -268,7 +406,7 @@ impl Registry {
             }
             StatusCode::TOO_MANY_REQUESTS => {
                 Error::msg(format!("rate limit of {host} exceeded{detail}"))
-                    .hint("log in to the registry, or try again later")
+                    .hint(format!("log in to the registry, or try again {later}"))
             }
             _ => Error::msg(format!("{host} returned {status}{detail}")),
         }
@@ -277,7 +415,7 @@ impl Registry {
     /// Whether the repository has a blob.
     pub(crate) async fn has(&self, digest: &Digest) -> Result<bool> {
         let path = self.path(&["blobs", &digest.to_string()]);
-        let response = self.http.send_raw(Request::new(Method::HEAD, &path)).await?;
+        let response = self.send(|| Ok(Request::new(Method::HEAD, &path))).await?;
         match response.status() {
             StatusCode::OK => Ok(true),
             StatusCode::NOT_FOUND => Ok(false),
@@ -302,8 +440,8 @@ impl Registry {
     }
 
     pub(crate) async fn push_blob(&self, digest: &Digest, blob: Blob) -> Result<()> {
-        let begun = self.http.send(Request::new(Method::POST, &self.path(&["blobs", "uploads/"])));
-        let begun = begun.await?;
+        let uploads = self.path(&["blobs", "uploads/"]);
+        let begun = self.send(|| Ok(Request::new(Method::POST, &uploads))).await?.checked().await?;
         let location = begun.headers().get(LOCATION).and_then(|location| location.to_str().ok());
         let location =
             location.ok_or_else(|| Error::msg(format!("{} returned no upload URL", self.host)))?;
@@ -332,6 +470,11 @@ impl Registry {
             Error::msg(format!("{} stored the image but returned no artifact ID", self.host))
         })
     }
+}
+
+fn challenge(response: &Response) -> Option<Challenge> {
+    let mut challenges = response.headers().get_all(WWW_AUTHENTICATE).into_iter();
+    challenges.find_map(|text| Challenge::parse(text.to_str().ok()?))
 }
 
 fn append_query(url: &str, query: &str) -> String {

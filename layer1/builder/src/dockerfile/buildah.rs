@@ -5,12 +5,16 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use kit_artifact::Architecture;
+use kit_backoff::Backoff;
+use kit_http::Proxy;
 use rustix::process::{Resource, getrlimit};
 
 use super::hints::WithHints;
 use super::logins::Logins;
+use super::pulls::{self, LastError, RecordError};
 use super::redaction::Redaction;
 use super::{Dockerfile, Recipe, operator};
 use crate::architecture;
@@ -31,6 +35,10 @@ const REGISTRIES: &str =
 const IMAGE: &str = "localhost/app";
 /// The registry ignores the user name when the password is a token.
 const USER: &str = "build";
+/// How often buildah is started again after a failed pull, and the bounds of the delay before that.
+const MAX_RETRIES: u32 = 5;
+const FIRST_DELAY: Duration = Duration::from_secs(2);
+const MAX_DELAY: Duration = Duration::from_secs(30);
 
 /// Cached layers are reused, and a newer base image is pulled. An OCI runtime would need more privileges than the job
 /// has, hence the chroot. The OCI format has no `HEALTHCHECK`.
@@ -93,13 +101,53 @@ impl<'a> Buildah<'a> {
         let mut env = self.env.clone();
         env.extend(long.into_iter().map(|(name, value)| (name.clone(), value.into())));
         let kills = memory::kills();
-        let status = {
-            let redaction = Redaction::new(&recipe.arguments, &recipe.translation.secrets);
-            let (out, err) = self.build.output.writers();
-            let output = Output::new(redaction.writer(out), redaction.writer(WithHints(err)));
-            self.program(&words, env).run(&output).await.map_err(BuildError::io(step))?
+        let mut retries = retries();
+        let status = loop {
+            let error = LastError::default();
+            let status = {
+                let redaction = Redaction::new(&recipe.arguments, &recipe.translation.secrets);
+                let (out, err) = self.build.output.writers();
+                let err = RecordError(error.clone(), WithHints(err));
+                let output = Output::new(redaction.writer(out), redaction.writer(err));
+                let program = self.program(&words, env.clone());
+                program.run(&output).await.map_err(BuildError::io(step))?
+            };
+            // The steps that have succeeded are cached.
+            if status.success() || !self.prepare_retry(&error.text(), &mut retries).await {
+                break status;
+            }
         };
         check_status(format!("the build of {}", self.dockerfile.path), status, kills)
+    }
+
+    /// After a failed pull that may succeed next time, waits or follows the image's redirect, and returns true.
+    async fn prepare_retry(&self, error: &str, retries: &mut Backoff) -> bool {
+        let delay = retries.next_delay();
+        if retries.attempts() > MAX_RETRIES {
+            return false;
+        }
+        if pulls::is_transient(error) {
+            let seconds = delay.as_secs();
+            self.build
+                .output
+                .note(&format!("The registry is unavailable, retrying in {seconds} s"));
+            tokio::time::sleep(delay).await;
+            return true;
+        }
+        let bundle = environment::ca_bundle(self.build.config).ok().flatten();
+        let proxy = Proxy::from_variables(|name| self.env.get(name)?.to_str().map(str::to_owned));
+        let Some(entry) = pulls::redirect(error, bundle.as_deref(), proxy).await else {
+            return false;
+        };
+        let file = self.file("registries.conf");
+        let Ok(known) = fs::read_to_string(&file) else { return false };
+        if known.contains(&entry) {
+            return false;
+        }
+        self.build
+            .output
+            .note("The image is redirected to another registry, pulling it from there");
+        fs::write(file, format!("{known}{entry}")).is_ok()
     }
 
     /// Writes the files of a build, and returns the options that name them.
@@ -136,15 +184,22 @@ impl<'a> Buildah<'a> {
         let step = "pulling the image";
         self.build.stage.set(step);
         let run = async |words: &[OsString]| {
-            let done = self.program(words, self.env.clone()).output().await;
-            let (status, text) = done.map_err(BuildError::io(step))?;
-            let last =
-                String::from_utf8_lossy(&text).trim().lines().last().unwrap_or_default().to_owned();
+            let mut retries = retries();
+            let (status, text) = loop {
+                let done = self.program(words, self.env.clone()).output().await;
+                let (status, text) = done.map_err(BuildError::io(step))?;
+                let text = String::from_utf8_lossy(&text).into_owned();
+                if status.success() || !self.prepare_retry(&text, &mut retries).await {
+                    break (status, text);
+                }
+            };
+            let last = text.trim().lines().last().unwrap_or_default().to_owned();
             if status.success() {
                 return Ok(last);
             }
             let hint = match last.contains("x509: ") {
                 true => "To trust a private CA, a cluster admin sets BUILD_CA_BUNDLE".to_owned(),
+                false if pulls::is_transient(&last) => "Try again later".to_owned(),
                 false if architecture::is_missing_image(&last) => {
                     format!("Use an image that is published for linux/{}", Architecture::NATIVE)
                 }
@@ -230,6 +285,11 @@ impl<'a> Buildah<'a> {
         argv.extend(words.iter().cloned());
         Program::new(argv, &self.build.layout.work, env).skip_high_owners()
     }
+}
+
+fn retries() -> Backoff {
+    let seed = std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.subsec_nanos());
+    Backoff::new(FIRST_DELAY, MAX_DELAY, seed.into())
 }
 
 fn registries(mirror: Option<&str>) -> String {

@@ -5,9 +5,8 @@ use std::io::{self, Write};
 use kit_oci::MAX_ID;
 
 use super::logins;
+use super::pulls::PULLING;
 
-/// How buildah begins its errors about an image's registry.
-const PULLING: &str = "initializing source docker://";
 /// What registries say when a login would help.
 const REFUSALS: [&str; 5] =
     ["unauthorized", "denied", "authentication required", "toomanyrequests", "invalid username"];

@@ -9,6 +9,7 @@ mod context;
 mod hints;
 mod logins;
 mod operator;
+mod pulls;
 mod redaction;
 mod syntax;
 mod translate;

@@ -78,6 +78,25 @@ async fn an_image_is_built_with_its_arguments_and_pushed() {
     fixture.stop().await;
 }
 
+const UNAVAILABLE_BUILDAH: &str = r#"
+mkdir -p "$2"
+case " $* " in *" build "*) ;; *) exit 0 ;; esac
+[ ! -e "$2/failed" ] || exit 0
+touch "$2/failed"
+echo 'Error: reading blob sha256:0: fetching blob: received unexpected HTTP status: 503 Service Unavailable' >&2
+exit 125
+"#;
+
+#[tokio::test]
+async fn a_build_is_repeated_after_a_server_error_of_a_registry() {
+    let mut fixture = Fixture::new().await;
+    fixture.built_in_buildpack("tool", &[("buildah", UNAVAILABLE_BUILDAH)]);
+    let config = config(&mut fixture);
+    let out = fixture.build_with(config, tar(&[("docker/Dockerfile", "FROM a\n")])).await.ok().out;
+    assert_eq!(out.matches("The registry is unavailable").count(), 1, "{out}");
+    fixture.stop().await;
+}
+
 const SHOWING_BUILDAH: &str = r#"
 mkdir -p "$2"
 case " $* " in *" build "*) ;; *) exit 0 ;; esac
