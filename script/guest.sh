@@ -87,8 +87,8 @@ make_disks() {
 
 # One CPU: with several, emulated kernels can crash while they patch their own code. Usage: run_guest TIMEOUT_SECONDS
 run_guest() {
-  # The kernel reports about 1,831 MiB of this, as on AWS's t4g.small.
-  local qemu=(qemu-system-x86_64 -m 1900) console=ttyS0
+  # The kernel reports 1,831 MiB of this, as on AWS's t4g.small.
+  local qemu=(qemu-system-x86_64 -m 1903) console=ttyS0
   # With -icount, the guest's clock counts instructions. On real time, its requests exceed their timeouts.
   [ "$architecture" = amd64 ] || qemu=(qemu-system-aarch64 -m 4096 -machine virt -cpu cortex-a72 -icount shift=0) console=ttyAMA0
   timeout "$1" "${qemu[@]}" -accel tcg -display none -monitor none -serial stdio \
