@@ -11,7 +11,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::render::{go_duration, parse_seconds};
 
-const HTTP_OPTIONS: [&str; 3] = ["host", "status", "text"];
+const HTTP_OPTIONS: [&str; 4] = ["host", "headers", "status", "text"];
 
 /// List or change the health checks that jobs must pass to get requests
 #[derive(Debug, clap::Parser)]
@@ -49,7 +49,7 @@ enum Action {
     group = clap::ArgGroup::new("change").required(true).multiple(true)
         .args(["path", "command", "image", "no_image", "restart_after"]),
     group = clap::ArgGroup::new("options").multiple(true).requires("kind")
-        .args(["host", "status", "text", "interval", "threshold", "timeout", "start_period"])
+        .args(["host", "headers", "status", "text", "interval", "threshold", "timeout", "start_period"])
 )]
 struct SetArgs {
     /// Process type
@@ -65,11 +65,14 @@ struct SetArgs {
     #[arg(long, group = "kind", conflicts_with_all = HTTP_OPTIONS)]
     image: bool,
     /// Do not run the image's HEALTHCHECK
-    #[arg(long, group = "kind", conflicts_with_all = ["host", "status", "text", "interval", "threshold", "timeout", "start_period"])]
+    #[arg(long, group = "kind", conflicts_with_all = ["host", "headers", "status", "text", "interval", "threshold", "timeout", "start_period"])]
     no_image: bool,
-    /// Host header; defaults to the job's address
+    /// Host header; defaults to the app's domain
     #[arg(long)]
     host: Option<String>,
+    /// Additional header, such as 'X-Api-Key: abc'; can be repeated
+    #[arg(long = "header", value_name = "NAME:VALUE", value_parser = parse_header)]
+    headers: Vec<(String, String)>,
     /// Expected status; defaults to 200
     #[arg(long, value_parser = clap::value_parser!(u16).range(200..600))]
     status: Option<u16>,
@@ -82,8 +85,8 @@ struct SetArgs {
     /// Consecutive results that change a job's state; defaults to 2, or 3 failures for a command
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     threshold: Option<u32>,
-    /// Time that a command may take; defaults to 30s
-    #[arg(long, conflicts_with = "path", value_parser = parse_seconds)]
+    /// Time that one check may take; defaults to 10s, or 30s for a command
+    #[arg(long, value_parser = parse_seconds)]
     timeout: Option<Duration>,
     /// Time that the process may need before a command succeeds; deployments wait at least this long
     #[arg(long, conflicts_with = "path", value_parser = parse_seconds)]
@@ -91,6 +94,11 @@ struct SetArgs {
     /// Restart a job that fails its check for this long, such as 90s, or never; defaults to 1m for a new check
     #[arg(long, value_name = "TIME", value_parser = parse_restart_after)]
     restart_after: Option<Duration>,
+}
+
+fn parse_header(text: &str) -> std::result::Result<(String, String), &'static str> {
+    let (name, value) = text.split_once(':').ok_or("expected NAME:VALUE")?;
+    Ok((name.trim().to_owned(), value.trim().to_owned()))
 }
 
 /// The word `never` becomes a time of zero.
@@ -124,6 +132,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 expect_text: set.text.unwrap_or_default(),
                 interval: set.interval.unwrap_or_default().into(),
                 threshold: set.threshold.unwrap_or_default(),
+                timeout: set.timeout.unwrap_or_default().into(),
+                headers: set.headers.into_iter().collect(),
                 ..HealthCheck::default()
             };
             (set.process_type, Some(check), set.restart_after)
@@ -225,11 +235,20 @@ fn describe(check: &HealthCheck) -> String {
             other => format!("GET {path} over {other}"),
         }),
         (!check.host.is_empty()).then(|| format!("host {}", check.host)),
+        // The values may be secret.
+        (!check.headers.is_empty()).then(|| {
+            format!(
+                "headers {}",
+                Vec::from_iter(check.headers.keys().map(String::as_str)).join(" ")
+            )
+        }),
         (check.status != 0).then(|| format!("status {}", check.status)),
         (!check.expect_text.is_empty()).then(|| format!("match {:?}", check.expect_text)),
         (check.interval.0 > 0)
             .then(|| format!("interval {}", go_duration(check.interval.duration()))),
+        (check.timeout.0 > 0).then(|| format!("timeout {}", go_duration(check.timeout.duration()))),
         (check.threshold != 0).then(|| format!("threshold {}", check.threshold)),
+        check.startup_only.then(|| "only at startup".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }

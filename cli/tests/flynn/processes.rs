@@ -120,6 +120,10 @@ async fn a_stored_check_restarts_jobs_only_once_it_is_changed() {
         ("check set web --path /a", "GET /a, restart after 1m0s"),
         ("check set web --restart-after never", "GET /a"),
         ("check set web --path /b", "GET /b"),
+        (
+            "check set web --path /b --timeout 30 --header Key:abc",
+            "GET /b, headers Key, timeout 30s",
+        ),
         ("check set web --path /c --restart-after 5", "GET /c, restart after 5s"),
         ("check set web --command up --restart-after 9", "\"up\", restart after 9s"),
         ("check unset web", "a TCP connection"),

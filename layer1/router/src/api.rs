@@ -1,4 +1,4 @@
-//! The router's own HTTP API: status, applied routes, request counters, demand and events.
+//! The router's own HTTP API: status, applied routes, request counters, demand, load and events.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use axum::routing::get;
 use futures_util::{Stream, StreamExt as _, stream};
 use kit_http::{Health, Json, Query, Status, sse};
 use parking_lot::Mutex;
-use router_api::{Event, EventKind, Route, RouterCounters};
+use router_api::{Event, EventKind, JobLoad, Route, RouterCounters};
 use serde::Deserialize;
 use tokio::sync::broadcast::Receiver;
 use tokio::sync::broadcast::error::RecvError;
@@ -45,6 +45,7 @@ impl Api {
         });
         let all = status.route("/routes", get(applied_routes)).route("/events", get(events));
         let all = all.route("/counters", get(counters)).route("/demand", get(demand));
+        let all = all.route("/load", get(load));
         kit_http::finish(all.with_state(self))
     }
 
@@ -91,6 +92,10 @@ async fn counters(
     Query(wanted): Query<CounterQuery>,
 ) -> Json<RouterCounters> {
     Json(api.counters.read(wanted.app.as_deref()))
+}
+
+async fn load(State(api): State<Api>) -> Json<Vec<JobLoad>> {
+    Json(api.demand.job_loads())
 }
 
 async fn demand(State(api): State<Api>) -> Response {

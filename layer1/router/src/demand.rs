@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
-use router_api::{DEMAND_INTERVAL, DemandReport, ServiceDemand};
+use router_api::{DEMAND_INTERVAL, DemandReport, JobLoad, ServiceDemand};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
@@ -82,6 +82,13 @@ impl Demand {
 
     fn services(&self) -> Arc<RoutedServices> {
         self.services.lock().clone()
+    }
+
+    /// The load of the backends that have open requests or have responded.
+    pub(crate) fn job_loads(&self) -> Vec<JobLoad> {
+        let services = self.services();
+        let loads = services.iter().flat_map(|(service, _)| service.job_loads());
+        loads.filter(|load| load.open > 0 || load.response_age_millis.is_some()).collect()
     }
 
     /// Counts a waiting request until the result is dropped. Returns None if the queue is full. A service gets no

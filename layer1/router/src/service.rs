@@ -2,10 +2,12 @@
 //! one for a request.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Instant;
 
 use parking_lot::RwLock;
+use router_api::JobLoad;
 use routes::{BackendChoice, InFlight};
 use tokio::sync::Notify;
 
@@ -19,6 +21,8 @@ use crate::pool::{Pool, Protocol, Tick};
 /// down for longer than discoverd needs to notice, and each attempt costs a request one second.
 const AVOIDED_TICKS: Tick = 5;
 
+const NEVER: u64 = u64::MAX;
+
 /// A service in discoverd. All routes to it share this state.
 #[derive(Debug)]
 pub(crate) struct Service {
@@ -29,6 +33,8 @@ pub(crate) struct Service {
     pub(crate) activity: Activity,
     pub(crate) outage: Outage,
     backends: RwLock<Arc<Backends>>,
+    /// All backends, including those that have left and still have requests.
+    tracked: RwLock<Vec<Weak<Backend>>>,
     failure_lines: FailureLines,
 }
 
@@ -61,6 +67,11 @@ pub(crate) struct Backend {
     pub(crate) pool: Pool,
     /// Until this tick it is tried after all others.
     avoided_until: AtomicU64,
+    /// Its health check times out while that of another backend passes, so it is tried after the others.
+    is_last_resort: AtomicBool,
+    created: Instant,
+    /// The milliseconds from `created` to its last response, or [`NEVER`].
+    responded: AtomicU64,
     /// It answered HTTP/2 with another protocol.
     is_http1_only: AtomicBool,
     /// Notified when the last request of a draining backend has ended.
@@ -77,6 +88,7 @@ impl Service {
             activity: Activity::default(),
             outage: Outage::default(),
             backends: RwLock::default(),
+            tracked: RwLock::default(),
             failure_lines: FailureLines::default(),
         }
     }
@@ -91,6 +103,18 @@ impl Service {
             return None;
         }
         Some(skipped.swap(0, Ordering::Relaxed))
+    }
+
+    /// Includes a new backend in [`job_loads`](Self::job_loads).
+    pub(crate) fn track(&self, backend: &Arc<Backend>) {
+        let mut tracked = self.tracked.write();
+        tracked.retain(|known| known.strong_count() > 0);
+        tracked.push(Arc::downgrade(backend));
+    }
+
+    pub(crate) fn job_loads(&self) -> Vec<JobLoad> {
+        let tracked = self.tracked.read();
+        tracked.iter().filter_map(|backend| Some(backend.upgrade()?.job_load())).collect()
     }
 
     /// The current list of backends.
@@ -151,6 +175,9 @@ impl Backend {
             tunnels,
             pool,
             avoided_until: AtomicU64::new(0),
+            is_last_resort: AtomicBool::new(false),
+            created: Instant::now(),
+            responded: AtomicU64::new(NEVER),
             is_http1_only: AtomicBool::new(false),
             drained,
         }
@@ -175,6 +202,29 @@ impl Backend {
 
     fn is_avoided(&self, now: Tick) -> bool {
         self.avoided_until.load(Ordering::Relaxed) > now
+            || self.is_last_resort.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_last_resort(&self, is_last_resort: bool) {
+        self.is_last_resort.store(is_last_resort, Ordering::Relaxed);
+    }
+
+    /// Records that its job still serves requests.
+    pub(crate) fn record_response(&self) {
+        self.responded.store(self.age_millis(), Ordering::Relaxed);
+    }
+
+    fn age_millis(&self) -> u64 {
+        u64::try_from(self.created.elapsed().as_millis()).unwrap_or(NEVER)
+    }
+
+    fn job_load(&self) -> JobLoad {
+        let responded = Some(self.responded.load(Ordering::Relaxed)).filter(|at| *at != NEVER);
+        JobLoad {
+            job_id: self.identity.job.clone(),
+            open: self.load(),
+            response_age_millis: responded.map(|at| self.age_millis().saturating_sub(at)),
+        }
     }
 
     fn load(&self) -> u64 {
@@ -256,7 +306,7 @@ impl Drop for RequestGuard {
 /// A tunnel to a backend: an upgraded request or a TCP connection.
 #[derive(Debug)]
 pub(crate) struct TunnelGuard {
-    backend: Arc<Backend>,
+    pub(crate) backend: Arc<Backend>,
 }
 
 impl Drop for TunnelGuard {

@@ -207,7 +207,9 @@ impl TcpRoutes {
             return;
         };
         let guard = guard.into_tunnel();
-        tunnel(client, backend).await;
+        if tunnel(client, backend).await {
+            guard.backend.record_response();
+        }
         drop(guard);
     }
 

@@ -25,6 +25,23 @@ pub(crate) fn run(dependencies: &[String]) -> ExitCode {
     ExitCode::SUCCESS
 }
 
+/// Serves one request at a time, as gunicorn does by default.
+pub(crate) fn run_sequential() -> ExitCode {
+    let Ok(listener) = TcpListener::bind(("0.0.0.0", port())) else { return ExitCode::from(1) };
+    for stream in listener.incoming().flatten() {
+        let Ok(copy) = stream.try_clone() else { continue };
+        let Some(request) = Request::read(&mut BufReader::new(copy)) else { continue };
+        if request.path == "/work" {
+            std::thread::sleep(Duration::from_millis(400));
+        }
+        let _ = reply(&stream, "200 OK\r\nConnection: close", &greeting());
+        if request.path == "/deadlock" {
+            deadlock();
+        }
+    }
+    ExitCode::SUCCESS
+}
+
 fn serve(stream: &TcpStream, dependencies: &[String]) -> Option<()> {
     let mut reader = BufReader::new(stream.try_clone().ok()?);
     loop {

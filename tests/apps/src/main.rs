@@ -19,6 +19,7 @@ fn main() -> ExitCode {
         "hello" => network::hello(),
         "webapp" => webapp::run(),
         "fragile" => fragile::run(&rest),
+        "sequential" => fragile::run_sequential(),
         "ledger" => ledger::run(&rest),
         "ping" => network::http(|_| "OK".to_owned()),
         "page" => network::http(|_| "x".repeat(1024)),

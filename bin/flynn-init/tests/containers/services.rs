@@ -314,3 +314,26 @@ fn a_failed_health_check_is_reported_until_it_succeeds() {
     assert_eq!(next_problem(&mut client), None);
     client.call(Order::Signal { signal: 9 }, drop).unwrap().unwrap();
 }
+
+#[test]
+fn a_job_whose_check_times_out_stays_registered_until_it_refuses_connections() {
+    let discoverd = Discoverd::start(TcpListener::bind("127.0.0.1:0").unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let addr = listener.local_addr().unwrap().to_string();
+    let mut job = Job::new(&["wait"]).with(|spec| {
+        let check = HealthCheck { timeout: Duration::from_millis(300), ..fast(CheckKind::Http) };
+        spec.services = vec![service(&addr, Some(check))];
+        spec.discoverd = Some(discoverd.url());
+    });
+    let mut client = job.launch_and_connect();
+    while !discoverd.has("/instances/") {
+        let (stream, _) = listener.accept().unwrap();
+        let _ = read_request(&stream);
+        let _ = write!(&stream, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n");
+    }
+    eventually("it is marked", || discoverd.has("FLYNN_CHECK_TIMES_OUT"));
+    assert!(!discoverd.has("DELETE"));
+    drop(listener);
+    eventually("it is deregistered", || discoverd.has("DELETE"));
+    client.call(Order::Signal { signal: 9 }, drop).unwrap().unwrap();
+}

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use discoverd_registry::Instance;
 use hickory_proto::rr::Name;
-use host_api::{GROUPS_SERVICE, INSTANCE_GROUP, INSTANCE_SHORT_NAMES, INSTANCE_TEAM};
+use host_api::{
+    GROUPS_SERVICE, INSTANCE_CHECK_TIMES_OUT, INSTANCE_GROUP, INSTANCE_SHORT_NAMES, INSTANCE_TEAM,
+};
 use kit_clock::Clock;
 
 use super::name::QueryName;
@@ -89,9 +91,13 @@ impl Zone {
                 None
             }
             QueryName::Service { service, proto } => {
-                let all: Vec<_> = registry.instances(service).filter(|it| is_visible(it)).collect();
+                let mut all: Vec<_> =
+                    registry.instances(service).filter(|it| is_visible(it)).collect();
                 if all.is_empty() {
                     return None;
+                }
+                if !all.iter().all(|it| times_out(it)) {
+                    all.retain(|it| !times_out(it));
                 }
                 let fits = |i: &&&Arc<Instance>| {
                     proto.as_ref().is_none_or(|proto| i.registration.proto == *proto)
@@ -135,6 +141,10 @@ impl Zone {
     pub(super) fn serial(&self) -> u32 {
         u32::try_from(self.clock.wall().since_epoch().as_secs()).unwrap_or(u32::MAX)
     }
+}
+
+fn times_out(instance: &Instance) -> bool {
+    instance.registration.meta.contains_key(INSTANCE_CHECK_TIMES_OUT)
 }
 
 fn team(instance: &Instance) -> Option<&String> {

@@ -189,6 +189,20 @@ async fn the_table_of_answers_holds_over_udp_and_tcp() {
 }
 
 #[tokio::test]
+async fn instances_whose_checks_time_out_are_returned_only_if_all_do() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, dns) = with_service(with_dns(&dir, Vec::new())).await;
+    for (addr, count) in [("192.168.0.1:80", 2), ("192.168.0.2:81", 1), ("192.168.0.3:82", 3)] {
+        let mut instance = Instance::new("tcp", addr);
+        instance.meta.insert(host_api::INSTANCE_CHECK_TIMES_OUT.to_owned(), "true".to_owned());
+        server.client.put_instance("a", &instance).await.unwrap();
+        let found = question(dns, "a.discoverd.", RecordType::A, Over::Tcp).await;
+        assert_eq!(found.answers.len(), count, "{addr}");
+    }
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn many_instances_are_truncated_over_udp_and_complete_over_tcp() {
     let dir = tempfile::tempdir().unwrap();
     let (server, dns) = with_service(with_dns(&dir, Vec::new())).await;

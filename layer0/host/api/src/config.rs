@@ -12,6 +12,13 @@ use crate::omit::empty;
 /// The maximum time between SIGTERM and SIGKILL.
 pub const MAX_STOP_TIMEOUT: Duration = Duration::from_secs(900);
 
+/// Metadata of an instance whose health check fails only by timeouts. It stays registered, because it may only be busy.
+/// Routers and DNS use it only if all instances of the service have this key.
+pub const INSTANCE_CHECK_TIMES_OUT: &str = "FLYNN_CHECK_TIMES_OUT";
+
+const MAX_CHECK_HEADERS: usize = 16;
+const MAX_CHECK_HEADER_BYTES: usize = 4096;
+
 /// How a job's program runs. Everything may be left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -204,7 +211,7 @@ pub struct HealthCheck {
     /// For the type `command`: it runs in the job once the port accepts connections. Status 0 is healthy.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub command: Vec<String>,
-    /// For the type `command`: nanoseconds that one run may take; 0 means 30 seconds.
+    /// Nanoseconds that one check may take; 0 means 10 seconds, or 30 for the type `command`.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub timeout: Nanoseconds,
     /// For the type `command`: as in Docker, it does not wait for the port, and one success makes the job healthy.
@@ -213,6 +220,46 @@ pub struct HealthCheck {
     /// For the type `command`: nanoseconds between checks until the first success; 0 means one second.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub start_interval: Nanoseconds,
+    /// Additional headers of the request. Viewers get only their names.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub headers: BTreeMap<String, String>,
+    /// For the types `http` and `https`: after the first success, the port only has to accept connections.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub startup_only: bool,
+    /// The Host header to try first if `host` is empty. The controller sets it for schedulers, from the app's routes.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub default_host: String,
+}
+
+impl HealthCheck {
+    /// Checks that the headers can be written into a request unescaped.
+    ///
+    /// # Errors
+    /// A message that contains no header value.
+    pub fn validate_headers(&self) -> Result<(), String> {
+        if self.headers.len() > MAX_CHECK_HEADERS {
+            return Err(format!("too many headers: expected at most {MAX_CHECK_HEADERS}"));
+        }
+        let is_token =
+            |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
+        for (name, value) in &self.headers {
+            let is = |other: &str| name.eq_ignore_ascii_case(other);
+            if name.len() + value.len() > MAX_CHECK_HEADER_BYTES {
+                return Err(format!("a header is longer than {MAX_CHECK_HEADER_BYTES} bytes"));
+            } else if name.is_empty() || !name.bytes().all(is_token) {
+                return Err("invalid header name: expected a name such as X-Api-Key".to_owned());
+            } else if is("host") {
+                return Err(format!("invalid header {name}: set the check's host instead"));
+            } else if is("content-length") || is("transfer-encoding") {
+                return Err(format!("invalid header {name}: the request has no body"));
+            } else if !value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
+                return Err(format!(
+                    "invalid value of the header {name}: expected printable ASCII"
+                ));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// A duration in JSON: an integer of nanoseconds.

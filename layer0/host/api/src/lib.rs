@@ -51,8 +51,8 @@ pub use attachment::{AttachError, Attachment, FrameReader, FrameWriter};
 pub use callers::AllowedCallers;
 pub use client::{HostClient, JobEvents, PORT};
 pub use config::{
-    ContainerConfig, Device, HealthCheck, MAX_STOP_TIMEOUT, Mount, Nanoseconds, Port, Service,
-    VolumeBinding,
+    ContainerConfig, Device, HealthCheck, INSTANCE_CHECK_TIMES_OUT, MAX_STOP_TIMEOUT, Mount,
+    Nanoseconds, Port, Service, VolumeBinding,
 };
 pub use confinement::{DASHBOARD_SERVICE, META_CONFINED};
 pub use conflict::{ConflictKind, NetworkConflict};

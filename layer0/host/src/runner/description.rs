@@ -74,6 +74,8 @@ pub(super) enum InvalidJob {
     Check,
     #[error("host: invalid health check path {0:?}: it must begin with \"/\", for example /health")]
     CheckPath(String),
+    #[error("host: health check: {0}")]
+    CheckHeader(String),
     #[error("host: {0}")]
     File(#[from] host_api::InvalidFile),
     #[error("host: invalid empty mount target")]
@@ -356,7 +358,7 @@ fn validate_check(check: &host_api::HealthCheck) -> Result<(), InvalidJob> {
     if kind == CheckKind::Https && !check.path.is_empty() && !check.path.starts_with('/') {
         return Err(InvalidJob::CheckPath(check.path.clone()));
     }
-    Ok(())
+    check.validate_headers().map_err(InvalidJob::CheckHeader)
 }
 
 fn check_kind(kind: &str) -> Result<CheckKind, InvalidJob> {
@@ -412,6 +414,9 @@ fn health_check(wire: &host_api::HealthCheck) -> Result<HealthCheck, InvalidJob>
     check.start_interval = Some(wire.start_interval.duration()).filter(|time| !time.is_zero());
     check.kill_down = wire.kill_down;
     check.host.clone_from(&wire.host);
+    check.default_host.clone_from(&wire.default_host);
+    check.headers.clone_from(&wire.headers);
+    check.startup_only = wire.startup_only;
     check.expect_text.clone_from(&wire.expect_text);
     Ok(check)
 }

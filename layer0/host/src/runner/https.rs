@@ -40,6 +40,8 @@ async fn ask(check: &HttpsCheck) -> Result<bool, Error> {
     }
     let name = ServerName::try_from(host.clone()).unwrap_or_else(|_| addr.ip().into());
     let request = http::Request::get(path).header(http::header::HOST, host);
+    let headers = check.headers.iter();
+    let request = headers.fold(request, |request, (name, value)| request.header(name, value));
     let request = request.body(Empty::<Bytes>::new())?;
     let connector = TlsConnector::from(kit_tls::client_config_unverified());
     let stream = connector.connect(name, TcpStream::connect(addr).await?).await?;
@@ -123,6 +125,7 @@ mod tests {
             path: path.to_owned(),
             expect_status: 200,
             expect_text: text.to_owned(),
+            headers: Vec::new(),
             timeout: Duration::from_secs(30),
         };
         assert!(is_healthy(&check("/ok", "")).await);
@@ -149,6 +152,7 @@ mod tests {
             path: path.to_owned(),
             expect_status,
             expect_text: String::new(),
+            headers: Vec::new(),
             timeout: Duration::from_secs(30),
         };
         assert!(!is_healthy(&check("", "/moved", 200)).await);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-/// Keys of a check that describe it or say when Dokku runs it. Flynn's check applies at all times.
-const INFORMATION: [&str; 3] = ["name", "description", "type"];
+/// Keys of a check that only describe it.
+const INFORMATION: [&str; 2] = ["name", "description"];
 
 /// An HTTP health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,9 +15,16 @@ pub struct HttpCheck {
     pub host: String,
     /// Text that the response must contain.
     pub content: String,
+    /// The other headers.
+    pub headers: BTreeMap<String, String>,
+    /// In seconds; 0 for the default.
+    pub timeout: u64,
+    /// It applies only until its first success.
+    pub startup_only: bool,
 }
 
-/// The first check with a path of each process type. Everything else is added to `ignored`.
+/// The first check with a path of each process type, a startup check only if there is no other. Everything else is
+/// added to `ignored`.
 pub(crate) fn parse(section: &Value, ignored: &mut Vec<String>) -> BTreeMap<String, HttpCheck> {
     if !section.is_null() && !section.is_object() {
         ignored.push("healthchecks".to_owned());
@@ -25,10 +32,13 @@ pub(crate) fn parse(section: &Value, ignored: &mut Vec<String>) -> BTreeMap<Stri
     let mut checks = BTreeMap::new();
     for (name, list) in section.as_object().into_iter().flatten() {
         let entries = list.as_array().map_or(std::slice::from_ref(list), Vec::as_slice);
+        // A check for another port would fail on the process type's own.
+        let usable = entries.iter().enumerate();
+        let usable = usable.filter(|(_, it)| it["path"].is_string() && it["port"].is_null());
+        let chosen = usable.min_by_key(|(_, it)| it["type"] == "startup").map(|(index, _)| index);
         for (index, entry) in entries.iter().enumerate() {
             let position = format!("healthchecks.{name}[{index}]");
-            // A check for another port would fail on the process type's own.
-            if entry["path"].is_string() && entry["port"].is_null() && !checks.contains_key(name) {
+            if chosen == Some(index) {
                 checks.insert(name.clone(), parse_check(entry, &position, ignored));
             } else {
                 ignored.push(position);
@@ -44,11 +54,18 @@ fn parse_check(entry: &Value, position: &str, ignored: &mut Vec<String>) -> Http
         match (key.as_str(), value) {
             ("path", Value::String(path)) => check.path.clone_from(path),
             ("content", Value::String(text)) => check.content.clone_from(text),
+            ("type", Value::String(kind)) => check.startup_only = kind == "startup",
+            ("timeout", seconds) if seconds.is_u64() => {
+                check.timeout = seconds.as_u64().unwrap_or_default();
+            }
             ("httpHeaders", Value::Array(headers)) => {
                 for (index, header) in headers.iter().enumerate() {
                     match (header["name"].as_str(), header["value"].as_str()) {
                         (Some(name), Some(host)) if name.eq_ignore_ascii_case("host") => {
                             host.clone_into(&mut check.host);
+                        }
+                        (Some(name), Some(value)) => {
+                            check.headers.insert(name.to_owned(), value.to_owned());
                         }
                         _ => ignored.push(format!("{position}.httpHeaders[{index}]")),
                     }
@@ -69,22 +86,34 @@ mod tests {
 
     #[test]
     fn the_first_http_check_is_used_and_the_rest_is_reported() {
-        let headers = json!([{"name": "Host", "value": "shop.test"}, {"name": "A", "value": "b"}]);
+        let headers =
+            json!([{"name": "Host", "value": "shop.test"}, {"name": "A", "value": "b"}, 7]);
         let section = json!({
             "web": [
                 {"type": "startup", "path": "/metrics", "port": 9090},
-                {"type": "startup", "name": "up", "path": "/up", "content": "ok", "attempts": 3, "httpHeaders": headers},
+                {"type": "startup", "path": "/started"},
+                {"type": "readiness", "name": "up", "path": "/up", "content": "ok", "attempts": 3, "timeout": 30,
+                    "httpHeaders": headers},
                 {"path": "/other"},
             ],
-            "admin-web": {"path": "/admin"},
+            "admin-web": {"type": "startup", "path": "/admin"},
             "worker": 7,
         });
         let mut ignored = Vec::new();
         let checks = parse(&section, &mut ignored);
-        let web = HttpCheck { path: "/up".into(), host: "shop.test".into(), content: "ok".into() };
+        let web = HttpCheck {
+            path: "/up".into(),
+            host: "shop.test".into(),
+            content: "ok".into(),
+            headers: [("A".into(), "b".into())].into(),
+            timeout: 30,
+            startup_only: false,
+        };
         assert_eq!((checks.len(), &checks["web"], &*checks["admin-web"].path), (2, &web, "/admin"));
+        assert!(checks["admin-web"].startup_only);
         ignored.sort();
-        let want = ["web[0]", "web[1].attempts", "web[1].httpHeaders[1]", "web[2]", "worker[0]"];
+        let want =
+            ["web[0]", "web[1]", "web[2].attempts", "web[2].httpHeaders[2]", "web[3]", "worker[0]"];
         assert_eq!(ignored, want.map(|key| format!("healthchecks.{key}")));
     }
 }

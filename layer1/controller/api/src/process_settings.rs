@@ -1,5 +1,6 @@
 //! The settings of a process type that users change: its health check and its stop timeout.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use host_api::MAX_STOP_TIMEOUT;
@@ -14,6 +15,7 @@ pub const DEFAULT_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest path, host or expected text of a health check, in bytes.
 const MAX_CHECK_TEXT: usize = 1024;
 const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+const MAX_CHECK_TIMEOUT: Duration = Duration::from_secs(600);
 const HTTP: &str = "http";
 
 /// The settings of a process type.
@@ -53,6 +55,12 @@ pub struct NewHealthCheck {
     pub interval: Nanoseconds,
     /// Consecutive results that change the status.
     pub threshold: u32,
+    /// Nanoseconds that one check may take; 0 means 10 seconds.
+    pub timeout: Nanoseconds,
+    /// Additional headers of the request.
+    pub headers: BTreeMap<String, String>,
+    /// After the first success, the port only has to accept connections.
+    pub startup_only: bool,
     /// Nanoseconds for which a job may fail the check before it is restarted; 0 means never. If it is absent, the
     /// process type keeps its setting, or gets 60 seconds if it has none and the check changes.
     pub restart_after: Option<Nanoseconds>,
@@ -60,9 +68,19 @@ pub struct NewHealthCheck {
 
 impl From<NewHealthCheck> for HealthCheck {
     fn from(check: NewHealthCheck) -> Self {
-        let NewHealthCheck { kind, path, host, status, expect_text, interval, threshold, .. } =
-            check;
-        Self { kind, path, host, status, expect_text, interval, threshold, ..Self::default() }
+        Self {
+            kind: check.kind,
+            path: check.path,
+            host: check.host,
+            status: check.status,
+            expect_text: check.expect_text,
+            interval: check.interval,
+            threshold: check.threshold,
+            timeout: check.timeout,
+            headers: check.headers,
+            startup_only: check.startup_only,
+            ..Self::default()
+        }
     }
 }
 
@@ -93,6 +111,10 @@ pub enum SettingError {
     Text,
     #[error("invalid interval: expected 1 to {} seconds", MAX_CHECK_INTERVAL.as_secs())]
     Interval,
+    #[error("invalid timeout: expected 1 to {} seconds", MAX_CHECK_TIMEOUT.as_secs())]
+    Timeout,
+    #[error("{0}")]
+    Header(String),
     #[error("invalid stop timeout: expected 1 to {} seconds", MAX_STOP_TIMEOUT.as_secs())]
     StopTimeout,
     #[error("a command contains a NUL character")]
@@ -190,6 +212,8 @@ fn validate_check(check: HealthCheck) -> Result<HealthCheck, SettingError> {
         text.len() <= MAX_CHECK_TEXT && text.bytes().all(|byte| byte.is_ascii_graphic())
     };
     let intervals = Duration::from_secs(1)..=MAX_CHECK_INTERVAL;
+    let timeouts = Duration::from_secs(1)..=MAX_CHECK_TIMEOUT;
+    check.validate_headers().map_err(SettingError::Header)?;
     if !["", HTTP].contains(&check.kind.as_str()) {
         Err(SettingError::Kind(check.kind))
     } else if !check.path.starts_with('/') || !is_token(&check.path) {
@@ -202,6 +226,8 @@ fn validate_check(check: HealthCheck) -> Result<HealthCheck, SettingError> {
         Err(SettingError::Text)
     } else if check.interval.0 != 0 && !intervals.contains(&check.interval.duration()) {
         Err(SettingError::Interval)
+    } else if check.timeout.0 != 0 && !timeouts.contains(&check.timeout.duration()) {
+        Err(SettingError::Timeout)
     } else {
         Ok(HealthCheck { kind: HTTP.to_owned(), ..check })
     }

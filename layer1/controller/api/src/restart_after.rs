@@ -76,7 +76,7 @@ impl Release {
         let of_port = process.check().filter(|check| match check.kind.as_str() {
             "" | "tcp" => false,
             "command" => !is_disabled,
-            _ => true,
+            _ => !check.startup_only,
         });
         (command.filter(|_| !is_disabled), of_port.cloned())
     }

@@ -37,6 +37,7 @@ pub(crate) fn release(release: &mut Release) {
 
 fn health_check(check: &mut HealthCheck) {
     check.command.clear();
+    check.headers.values_mut().for_each(String::clear);
     if let Some(query) = check.path.find('?') {
         check.path.truncate(query);
     }

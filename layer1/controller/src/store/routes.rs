@@ -60,6 +60,15 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
     all(db, &query, &[&parent(app)], from_row).await
 }
 
+/// Each of these services that has an HTTP route, with the domain of its newest one.
+pub(crate) async fn domains_of(db: &impl Db, services: &[String]) -> Result<Vec<(String, String)>> {
+    let query = "SELECT DISTINCT ON (service) service, domain FROM routes \
+         WHERE deleted_at IS NULL AND type = 'http' AND service = ANY($1) \
+         AND COALESCE(redirect_to, '') = '' AND domain NOT LIKE '*%' \
+         ORDER BY service, created_at DESC";
+    all(db, query, &[&services], |row| Ok((row.try_get("service")?, row.try_get("domain")?))).await
+}
+
 /// Whether the route for a whole domain has this service.
 pub(crate) async fn points_to(db: &impl Db, domain: &str, service: &str) -> Result<bool> {
     let query = "SELECT EXISTS (SELECT 1 FROM routes WHERE deleted_at IS NULL AND type = 'http' \

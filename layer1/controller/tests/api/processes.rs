@@ -247,6 +247,14 @@ async fn settings_are_validated_and_deployed() {
         ("web/check", r#"{"path":"/a b"}"#, "invalid path"),
         ("web/check", r#"{"path":"/","host":"a\r\nb"}"#, "invalid host"),
         ("web/check", r#"{"path":"/","interval":5}"#, "invalid interval"),
+        ("web/check", r#"{"path":"/","timeout":5}"#, "invalid timeout"),
+        (
+            "web/check",
+            r#"{"path":"/","headers":{"A":"b\r\nC: d"}}"#,
+            "invalid value of the header A",
+        ),
+        ("web/check", r#"{"path":"/","headers":{"A b":"c"}}"#, "invalid header name"),
+        ("web/check", r#"{"path":"/","headers":{"content-length":"1"}}"#, "has no body"),
         ("web/check", r#"{"path":"/","statsu":204}"#, "unknown field `statsu`"),
         ("web/check", r#"{"path":"/","restart_after":60}"#, "invalid restart time"),
         ("web/check", r#"{"path":"/","restart_after":-1000000000}"#, "invalid restart time"),
@@ -264,4 +272,22 @@ async fn settings_are_validated_and_deployed() {
     assert_eq!(unset[0].restart_after.0, 0);
     assert_eq!(unset[1].stop_timeout.duration(), Duration::from_secs(30));
     server.stop().await;
+}
+
+#[tokio::test]
+async fn only_schedulers_get_the_newest_domain_as_the_default_host_of_a_check() {
+    let keys = kit_auth::Keys::parse("component");
+    let cluster = fixture::TestCluster::start_with(|config| config.component_keys = keys).await;
+    let service = json!({"name": "shop-web", "check": {"type": "http", "path": "/up"}});
+    let web = json!({"ports": [{"port": 8080, "proto": "tcp", "service": service}]});
+    cluster.app_with("shop", json!({"processes": {"web": web}}), json!({"web": 1})).await;
+    for domain in ["old.example.com", "shop.example.com", "*.example.com"] {
+        let route = json!({"type": "http", "domain": domain, "service": "shop-web", "drain_backends": true});
+        cluster.post("/apps/shop/routes", &route.to_string()).await.ok();
+    }
+    let scheduler = fixture::server::client(&cluster.running, "component");
+    let formations = controller_api::Client::from_http(scheduler).resolved_formations().await;
+    let release = formations.unwrap().remove(0).release.unwrap();
+    assert_eq!(release.processes["web"].check().unwrap().default_host, "shop.example.com");
+    assert!(!cluster.release("shop").await.to_string().contains("default_host"));
 }

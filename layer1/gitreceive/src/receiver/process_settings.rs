@@ -20,8 +20,18 @@ pub(super) fn read(file: &AppJson) -> Result<BuildSettings, ReceiveError> {
     let mut process = ProcessType { ports: vec![port], ..ProcessType::default() };
     let mut checks = BTreeMap::new();
     for (name, check) in &file.checks {
-        let slug::HttpCheck { path, host, content: expect_text } = check.clone();
-        let check = HealthCheck { path, host, expect_text, ..HealthCheck::default() };
+        let slug::HttpCheck { path, host, content: expect_text, headers, timeout, startup_only } =
+            check.clone();
+        let timeout = Duration::from_secs(timeout).into();
+        let check = HealthCheck {
+            path,
+            host,
+            expect_text,
+            headers,
+            timeout,
+            startup_only,
+            ..HealthCheck::default()
+        };
         process.set_check(Some(check)).map_err(|error| invalid("healthchecks", name, error))?;
         checks.extend(process.check().map(|check| (name.clone(), check.clone())));
     }

@@ -68,7 +68,10 @@ async fn process_settings_outlive_a_push_and_a_release_command_is_warned_of_volu
     let said = work.push_ok(&world.url(), &["master"]).await;
     assert!(said.contains("release command runs without the app's volumes (web:/db)"), "{said}");
     let web = world.controller.state().releases.last().unwrap()["processes"]["web"].clone();
-    assert_eq!(web["ports"][0]["service"]["check"], json!({"type": "http", "path": "/up"}));
+    assert_eq!(
+        web["ports"][0]["service"]["check"],
+        json!({"type": "http", "path": "/up", "startup_only": true})
+    );
     assert_eq!(web["stop_timeout"], 90_000_000_000_u64);
     world.stop().await;
 }

@@ -9,6 +9,7 @@ mod counters;
 mod demand;
 mod domain;
 mod event;
+mod load;
 mod maintenance;
 mod managed;
 mod network;
@@ -26,6 +27,7 @@ pub use counters::{
 pub use demand::{DEMAND_INTERVAL, DemandReport, DemandStream, ServiceDemand};
 pub use domain::{DomainName, DomainProblem};
 pub use event::{Backend, Event, EventKind, UnknownEventKind};
+pub use load::JobLoad;
 pub use maintenance::Maintenance;
 pub use managed::{AcmeChallenge, ManagedCertificate};
 pub use network::{Network, ParseNetworkError};

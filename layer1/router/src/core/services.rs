@@ -187,6 +187,7 @@ impl RoutedService {
             match step {
                 Step::Start(identity) => {
                     let backend = make(&self.service.name, identity, settings, drained);
+                    self.service.track(&backend);
                     self.backends.insert(identity.clone(), backend);
                 }
                 Step::Resume(identity) => {
@@ -195,6 +196,13 @@ impl RoutedService {
                     }
                 }
                 Step::Drain(_) | Step::Forget(_) => {}
+            }
+        }
+        // If all checks time out, the service may only be overloaded, and all its backends are used as usual.
+        let has_healthy = instances.backends.iter().any(|instance| !instance.times_out);
+        for (identity, instance) in wanted.iter().zip(&instances.backends) {
+            if let Some(backend) = self.backends.get(identity) {
+                backend.set_last_resort(has_healthy && instance.times_out);
             }
         }
         self.service.set_backends(self.choices(&wanted, instances.leader.as_deref()));
@@ -279,7 +287,7 @@ impl RoutedService {
 }
 
 fn identity(instance: &crate::source::Instance) -> routes::Backend {
-    let crate::source::Instance { addr, app, job } = instance.clone();
+    let crate::source::Instance { addr, app, job, times_out: _ } = instance.clone();
     routes::Backend { addr, app, job }
 }
 

@@ -258,6 +258,10 @@ fn finish(
         // Without a request for an upgrade the client could not interpret what follows.
         return Err(GatewayError::UnexpectedUpgrade(guard.backend.clone()));
     }
+    // A proxy in the job may return errors for an app that hangs.
+    if !response.status().is_server_error() {
+        guard.backend.record_response();
+    }
     let (mut parts, body) = response.into_parts();
     request::remove_hop_by_hop(&mut parts.headers, false);
     parts.version = Version::HTTP_11;

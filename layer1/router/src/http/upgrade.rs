@@ -93,7 +93,9 @@ fn switch(
     held.0.state.become_tunnel();
     worker.tracker.spawn(async move {
         match tokio::try_join!(client, backend) {
-            Ok((client, backend)) => tunnel(TokioIo::new(client), TokioIo::new(backend)).await,
+            Ok((client, backend)) => {
+                tunnel(TokioIo::new(client), TokioIo::new(backend)).await;
+            }
             Err(error) => tracing::debug!(%error, "upgrade was not completed"),
         }
         drop(held);

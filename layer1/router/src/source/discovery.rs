@@ -65,6 +65,7 @@ fn backends(instances: &BTreeMap<InstanceId, Registered>) -> Vec<Instance> {
         addr: one.addr.clone(),
         app: meta(one, "FLYNN_APP_NAME"),
         job: meta(one, "FLYNN_JOB_ID"),
+        times_out: one.meta.contains_key(host_api::INSTANCE_CHECK_TIMES_OUT),
     };
     sorted.into_iter().map(instance).collect()
 }

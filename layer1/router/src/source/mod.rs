@@ -77,13 +77,20 @@ pub struct Instance {
     /// The job's id, or empty.
     #[serde(default)]
     pub job: String,
+    /// Its health check times out, so it gets requests only if that of every other instance does too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub times_out: bool,
 }
 
 impl Instances {
     /// Instances that only have addresses.
     pub fn at<'a>(addrs: impl IntoIterator<Item = &'a str>) -> Self {
-        let instance =
-            |addr: &str| Instance { addr: addr.to_owned(), app: String::new(), job: String::new() };
+        let instance = |addr: &str| Instance {
+            addr: addr.to_owned(),
+            app: String::new(),
+            job: String::new(),
+            times_out: false,
+        };
         Self { backends: addrs.into_iter().map(instance).collect(), leader: None }
     }
 }

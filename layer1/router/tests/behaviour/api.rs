@@ -122,3 +122,31 @@ async fn the_status_is_healthy_and_other_paths_are_plainly_unknown() {
     let missing = get_host(router.api(), "x", "/nothing").await;
     assert_eq!((missing.status, missing.text()), (404, "404 page not found\n"));
 }
+
+#[tokio::test]
+async fn the_load_of_a_job_is_reported_while_it_drains_too() {
+    let router = Router::start().await;
+    let (backend, free) = Backend::blocked("done").await;
+    let listed = Instances { backends: vec![instance(backend.addr, "h-1")], leader: None };
+    router.sources.set("web", listed.clone());
+    router.serve(&[http_route(1, "h", "web")]).await;
+    router.backends(1).await;
+    let load = async || {
+        let response = get_host(router.api(), "router-api", "/load").await;
+        let loads: Vec<router_api::JobLoad> = serde_json::from_str(response.text()).unwrap();
+        let summary =
+            |it: router_api::JobLoad| (it.job_id, it.open, it.response_age_millis.is_some());
+        Vec::from_iter(loads.into_iter().map(summary))
+    };
+    let mut blocked = Connection::open(router.http()).await;
+    blocked.write(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").await.unwrap();
+    eventually("the request to block", || async { backend.connections() == 1 }).await;
+    router.sources.set("web", Instances::default());
+    router.backends(0).await;
+    assert_eq!(load().await, [("h-1".to_owned(), 1, false)]);
+    router.sources.set("web", listed);
+    router.backends(1).await;
+    free.send_replace(true);
+    assert_eq!(blocked.answer().await.text(), "done");
+    eventually("the response", || async { load().await == [("h-1".to_owned(), 0, true)] }).await;
+}

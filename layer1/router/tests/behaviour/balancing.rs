@@ -198,3 +198,23 @@ async fn requests_spread_over_all_backends() {
     }
     assert!(hits.len() == 3 && hits.values().all(|hits| *hits > 50), "{hits:?}");
 }
+
+#[tokio::test]
+async fn backends_whose_checks_time_out_are_used_only_if_all_do() {
+    let router = Router::start().await;
+    let (a, b) = (Backend::named("a").await, Backend::named("b").await);
+    router.serve(&[http_route(1, "h", "web")]).await;
+    for (times_out, want) in [([true, false], "b"), ([true, true], "ab"), ([false, true], "a")] {
+        let mut backends = vec![instance(a.addr, "h-1"), instance(b.addr, "h-2")];
+        [backends[0].times_out, backends[1].times_out] = times_out;
+        router.sources.set("web", Instances { backends, leader: None });
+        eventually(want, || async {
+            let mut names = std::collections::BTreeSet::new();
+            for _ in 0..20 {
+                names.insert(get_host(router.http(), "h", "/").await.text().to_owned());
+            }
+            String::from_iter(names) == want
+        })
+        .await;
+    }
+}

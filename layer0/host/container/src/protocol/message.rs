@@ -178,6 +178,9 @@ pub struct HttpsCheck {
     pub expect_status: u16,
     /// Text that must occur.
     pub expect_text: String,
+    /// All headers except for Host.
+    #[serde(default)]
+    pub headers: Vec<(String, String)>,
     pub timeout: Duration,
 }
 

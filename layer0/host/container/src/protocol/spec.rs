@@ -334,7 +334,7 @@ pub struct HealthCheck {
     /// Program and arguments of a `Command`.
     #[serde(default)]
     pub command: Vec<String>,
-    /// Timeout of a `Command`; 30 s.
+    /// Timeout of one check; 10 s, or 30 s for a `Command`.
     #[serde(default)]
     pub timeout: Duration,
     /// A `Command` does not wait for the port, and one success makes the service healthy.
@@ -343,6 +343,15 @@ pub struct HealthCheck {
     /// Between the runs of a `Command` until its first success; 1 s if `None`.
     #[serde(default)]
     pub start_interval: Option<Duration>,
+    /// Additional headers of the request.
+    #[serde(default)]
+    pub headers: BTreeMap<String, String>,
+    /// After the first success, a connection is enough.
+    #[serde(default)]
+    pub startup_only: bool,
+    /// The app's domain, for a request without `host`; may be empty.
+    #[serde(default)]
+    pub default_host: String,
 }
 
 impl HealthCheck {
@@ -359,9 +368,12 @@ impl HealthCheck {
             expect_text: String::new(),
             expect_status: 200,
             command: Vec::new(),
-            timeout: Duration::from_secs(30),
+            timeout: Duration::from_secs(if kind == CheckKind::Command { 30 } else { 10 }),
             standalone: false,
             start_interval: None,
+            headers: BTreeMap::new(),
+            startup_only: false,
+            default_host: String::new(),
         }
     }
 }

@@ -9,6 +9,7 @@ use rustix::event::PollFlags;
 
 use super::ServiceEvent;
 use super::exchange::{Answer, Exchange};
+use super::request::{self, Style};
 use crate::init::{CommandCheck, CommandFailure};
 use crate::protocol::{CheckKind, HealthCheck, HttpsCheck};
 
@@ -18,7 +19,8 @@ const START_INTERVAL: Duration = Duration::from_millis(100);
 const COMMAND_START_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest interval while a starting job refuses connections.
 const MIN_REFUSED_INTERVAL: Duration = Duration::from_millis(5);
-const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long after its timeout the result of a check that runs elsewhere may arrive.
+const RESULT_MARGIN: Duration = Duration::from_secs(2);
 /// How many bytes of a body are searched for the expected text.
 const BODY_SEARCHED: usize = 5120;
 
@@ -26,6 +28,8 @@ const BODY_SEARCHED: usize = 5120;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     Up,
+    /// It was up, and its checks time out. It is either busy or hangs.
+    TimingOut,
     Down,
 }
 
@@ -47,43 +51,46 @@ pub(crate) enum Failure {
 }
 
 /// Derives the state from results: the first success counts at once, later changes need `threshold`
-/// equal results in a row.
+/// results in a row. Timeouts alone never take a service down, and never bring it up.
 #[derive(Debug)]
 pub(super) struct Monitor {
     status: Option<Health>,
     threshold: u32,
-    against: u32,
+    /// The successes since the last failure.
+    passes: u32,
+    /// The failures since the last success, and how many of them were not timeouts.
+    failures: u32,
+    errors: u32,
     /// One success is always enough, as in Docker.
     recovers_at_once: bool,
 }
 
 impl Monitor {
     pub(super) fn new(threshold: u32) -> Self {
-        Self { status: None, threshold: threshold.max(1), against: 0, recovers_at_once: false }
+        let threshold = threshold.max(1);
+        Self { status: None, threshold, passes: 0, failures: 0, errors: 0, recovers_at_once: false }
     }
 
     /// Adds a result, and returns the new state if it changed.
-    pub(super) fn result(&mut self, healthy: bool) -> Option<Health> {
-        let seen = if healthy { Health::Up } else { Health::Down };
-        match self.status {
-            None if healthy => self.change(Health::Up),
-            None => None,
-            Some(status) if status == seen => {
-                self.against = 0;
-                None
+    pub(super) fn result(&mut self, failure: Option<&Failure>) -> Option<Health> {
+        let new = if let Some(failure) = failure {
+            self.passes = 0;
+            self.failures = self.failures.saturating_add(1);
+            self.errors = self.errors.saturating_add(u32::from(!failure.is_timeout()));
+            let was_up = self.status? == Health::Up;
+            if self.errors >= self.threshold {
+                Some(Health::Down)
+            } else {
+                (was_up && self.failures >= self.threshold).then_some(Health::TimingOut)
             }
-            Some(_) if healthy && self.recovers_at_once => self.change(seen),
-            Some(_) => {
-                self.against += 1;
-                if self.against >= self.threshold { self.change(seen) } else { None }
-            }
-        }
-    }
-
-    fn change(&mut self, to: Health) -> Option<Health> {
-        self.status = Some(to);
-        self.against = 0;
-        Some(to)
+        } else {
+            (self.passes, self.failures, self.errors) = (self.passes.saturating_add(1), 0, 0);
+            let counts_at_once = self.status.is_none() || self.recovers_at_once;
+            (counts_at_once || self.passes >= self.threshold).then_some(Health::Up)
+        };
+        let change = new.filter(|new| self.status != Some(*new));
+        self.status = change.or(self.status);
+        change
     }
 }
 
@@ -97,6 +104,11 @@ pub(super) struct Checker {
     started: Instant,
     kill_after: Instant,
     next: Instant,
+    /// When the last check began.
+    began: Instant,
+    style: Style,
+    /// Whether a plain request has passed before the job was up.
+    plain_passed: bool,
     running: Option<Exchange>,
     /// The result of a check that ran elsewhere.
     answer: Option<Result<(), Failure>>,
@@ -117,6 +129,9 @@ impl Checker {
             kill_after: now + check.start_timeout,
             check: check.clone(),
             next: now,
+            began: now,
+            style: Style::Routed,
+            plain_passed: false,
             running: None,
             answer: None,
             failure: None,
@@ -137,7 +152,7 @@ impl Checker {
                 self.run_command(now, events);
                 return None;
             }
-            self.next = now + self.interval(now);
+            (self.began, self.next) = (now, now + self.interval(now));
             if let Err(failure) = self.begin(now, events) {
                 return self.take_result(Some(failure), now);
             }
@@ -158,7 +173,7 @@ impl Checker {
     fn run_command(&mut self, now: Instant, events: &mut Vec<ServiceEvent>) {
         events.push(ServiceEvent::RunCommand(self.command()));
         // The result comes before, or the process that runs commands is gone.
-        self.next = now + self.check.timeout + CHECK_TIMEOUT;
+        self.next = now + self.check.timeout + RESULT_MARGIN;
     }
 
     /// Why the last check failed, if the service is not up.
@@ -172,7 +187,10 @@ impl Checker {
     }
 
     pub(super) fn answered(&mut self, result: Result<(), Failure>, now: Instant) {
-        self.answer = Some(result);
+        // The daemon does not report why a check over TLS has failed.
+        let is_late = self.check.kind == CheckKind::Https && now >= self.began + self.check.timeout;
+        self.answer =
+            Some(result.map_err(|failure| if is_late { Failure::Silent } else { failure }));
         self.next = self.next.max(now);
     }
 
@@ -191,10 +209,34 @@ impl Checker {
     }
 
     fn take_result(&mut self, failure: Option<Failure>, now: Instant) -> Option<Health> {
-        let change = self.monitor.result(failure.is_none());
-        if !self.failure.as_ref().zip(failure.as_ref()).is_some_and(|(old, new)| old.resembles(new))
-        {
+        let is_starting = self.monitor.status.is_none();
+        if is_starting && self.style == Style::Plain && failure.is_none() && !self.plain_passed {
+            // The routed request may only have come too early.
+            (self.style, self.plain_passed, self.next) = (Style::Routed, true, now);
+            return None;
+        }
+        if is_starting && failure == Some(Failure::Refused) {
+            self.style = Style::Routed;
+        }
+        let change = self.monitor.result(failure.as_ref());
+        let is_known = self
+            .failure
+            .as_ref()
+            .zip(failure.as_ref())
+            .is_some_and(|(old, new)| old.resembles(new));
+        let is_rejected = self.check.kind == CheckKind::Http
+            && is_starting
+            && matches!(failure, Some(Failure::Status(_) | Failure::Text | Failure::Other));
+        // While both styles are rejected, the reported reason is that of the routed request.
+        if !(is_known || (is_rejected && self.style == Style::Plain)) {
             self.failure = failure;
+        }
+        if is_rejected {
+            self.style = if self.style == Style::Routed { Style::Plain } else { Style::Routed };
+        }
+        let is_request = matches!(self.check.kind, CheckKind::Http | CheckKind::Https);
+        if change == Some(Health::Up) && self.check.startup_only && is_request {
+            self.check.kind = CheckKind::Tcp;
         }
         self.next = now + self.interval(now);
         change
@@ -220,23 +262,20 @@ impl Checker {
     fn begin(&mut self, now: Instant, events: &mut Vec<ServiceEvent>) -> Result<(), Failure> {
         let request = match self.check.kind {
             CheckKind::Tcp | CheckKind::Command => Vec::new(),
-            CheckKind::Http => self.request(),
+            CheckKind::Http => request::encode(&self.check, &self.addr, self.style),
             CheckKind::Https => {
                 events.push(ServiceEvent::AskHttps(self.question()));
+                if self.monitor.status.is_some() {
+                    // Checks of a busy job must not overlap.
+                    self.next = now + self.check.timeout + RESULT_MARGIN;
+                }
                 return Ok(());
             }
         };
         let addr: SocketAddr = self.addr.parse().map_err(|_| Failure::Other)?;
-        let started = Exchange::start(addr, request, BODY_SEARCHED, now + CHECK_TIMEOUT);
+        let started = Exchange::start(addr, request, BODY_SEARCHED, now + self.check.timeout);
         self.running = Some(started.map_err(|error| Failure::of(&error))?);
         Ok(())
-    }
-
-    fn request(&self) -> Vec<u8> {
-        let host = if self.check.host.is_empty() { &self.addr } else { &self.check.host };
-        let path = if self.check.path.is_empty() { "/" } else { &self.check.path };
-        let text = format!("GET {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n");
-        text.into_bytes()
     }
 
     fn command(&self) -> CommandCheck {
@@ -255,7 +294,8 @@ impl Checker {
             path: self.check.path.clone(),
             expect_status: self.check.expect_status,
             expect_text: self.check.expect_text.clone(),
-            timeout: CHECK_TIMEOUT,
+            headers: request::headers(&self.check, &self.addr, self.style),
+            timeout: self.check.timeout,
         }
     }
 
@@ -275,6 +315,12 @@ impl Checker {
 }
 
 impl Failure {
+    /// A full accept queue drops connection attempts, so a TCP check times out too.
+    fn is_timeout(&self) -> bool {
+        *self == Self::Silent
+            || matches!(self, Self::Command(failure) if failure.status == 128 + libc::SIGALRM)
+    }
+
     /// Whether two commands failed alike. Output that differs only in numbers, such as a time, is
     /// not reported again.
     fn resembles(&self, other: &Self) -> bool {
@@ -306,13 +352,23 @@ mod tests {
             ("+--", "U D"),
             ("+-+--", "U   D"),
             ("+--+-++", "U D   U"),
+            // `t` is a timeout.
+            ("ttt+", "   U"),
+            ("+ttttt++", "U T    U"),
+            ("+tt--", "U T D"),
+            ("+-t-", "U TD"),
+            ("+--tt", "U D  "),
         ] {
             let mut monitor = Monitor::new(2);
             let changes: String = results
                 .chars()
                 .filter(|c| *c != ' ')
-                .map(|c| match monitor.result(c == '+') {
+                .map(|c| {
+                    (c != '+').then_some(if c == 't' { Failure::Silent } else { Failure::Refused })
+                })
+                .map(|failure| match monitor.result(failure.as_ref()) {
                     Some(Health::Up) => 'U',
+                    Some(Health::TimingOut) => 'T',
                     Some(Health::Down) => 'D',
                     None => ' ',
                 })
@@ -336,6 +392,59 @@ mod tests {
             let now = start + Duration::from_millis(age_millis);
             checker.take_result(failure, now);
             assert_eq!(checker.next_timeout() - now, want, "after {age_millis} ms");
+        }
+    }
+
+    #[test]
+    fn a_starting_job_keeps_the_style_of_request_that_it_accepts() {
+        let (now, check) = (Instant::now(), HealthCheck::new(CheckKind::Http));
+        let mut checker = Checker::new(0, "127.0.0.1:1", &check, now);
+        for (failure, next) in [
+            (Failure::Refused, Style::Routed),
+            (Failure::Status(400), Style::Plain),
+            (Failure::Status(503), Style::Routed),
+        ] {
+            checker.take_result(Some(failure), now);
+            assert_eq!(checker.style, next);
+        }
+        assert_eq!(checker.failure(), Some(&Failure::Status(400)));
+        for (failure, next, change) in [
+            (Some(Failure::Status(400)), Style::Plain, None),
+            (None, Style::Routed, None),
+            (Some(Failure::Status(400)), Style::Plain, None),
+            (None, Style::Plain, Some(Health::Up)),
+            (Some(Failure::Status(503)), Style::Plain, None),
+        ] {
+            assert_eq!((checker.take_result(failure, now), checker.style), (change, next));
+        }
+    }
+
+    #[test]
+    fn a_startup_check_ends_with_its_first_success() {
+        let check = HealthCheck { startup_only: true, ..HealthCheck::new(CheckKind::Http) };
+        let now = Instant::now();
+        let mut checker = Checker::new(0, "127.0.0.1:1", &check, now);
+        checker.take_result(Some(Failure::Silent), now);
+        assert_eq!(checker.check.kind, CheckKind::Http);
+        checker.take_result(None, now);
+        assert_eq!(checker.check.kind, CheckKind::Tcp);
+    }
+
+    #[test]
+    fn timeouts_of_commands_and_of_checks_over_tls_do_not_take_a_service_down() {
+        let killed = CommandFailure { status: 128 + libc::SIGALRM, output: String::new() };
+        for (kind, failure, seconds, want) in [
+            (CheckKind::Command, Failure::Command(killed), 30, Health::TimingOut),
+            (CheckKind::Https, Failure::Other, 10, Health::TimingOut),
+            (CheckKind::Https, Failure::Other, 1, Health::Down),
+        ] {
+            let (now, check) =
+                (Instant::now(), HealthCheck { threshold: 1, ..HealthCheck::new(kind) });
+            let mut checker = Checker::new(0, "127.0.0.1:1", &check, now);
+            checker.take_result(None, now);
+            let later = now + Duration::from_secs(seconds);
+            checker.answered(Err(failure), later);
+            assert_eq!(checker.advance(later, &mut Vec::new()), Some(want));
         }
     }
 

@@ -7,6 +7,7 @@
 mod exchange;
 mod health;
 mod register;
+mod request;
 
 use std::collections::BTreeMap;
 use std::os::fd::BorrowedFd;
@@ -193,7 +194,11 @@ impl Entry {
     fn check(&mut self, now: Instant, events: &mut Vec<ServiceEvent>) {
         let Some(checker) = &mut self.checker else { return };
         match checker.advance(now, events) {
-            Some(Health::Up) => self.registration.want_up(now),
+            Some(Health::Up) => {
+                self.registration.set_timing_out(false, now);
+                self.registration.want_up(now);
+            }
+            Some(Health::TimingOut) => self.registration.set_timing_out(true, now),
             Some(Health::Down) => {
                 self.registration.want_down(now);
                 let failing = "the health check fails";

@@ -27,6 +27,8 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 const MAX_REDIRECTS: u32 = 10;
 /// How often deregistering is tried. An instance expires by itself when all attempts fail.
 const REMOVE_TRIES: u32 = 5;
+/// The metadata key of an instance whose health check times out.
+const INSTANCE_CHECK_TIMES_OUT: &str = "FLYNN_CHECK_TIMES_OUT";
 
 #[derive(Debug, Default)]
 pub(super) struct Discoverd {
@@ -76,7 +78,7 @@ enum Step {
 pub(super) struct Registration {
     spec: ServiceSpec,
     instance_id: String,
-    instance: Vec<u8>,
+    meta: BTreeMap<String, String>,
     step: Step,
     registered: bool,
     due: Instant,
@@ -96,17 +98,11 @@ struct Running {
 impl Registration {
     pub(super) fn new(spec: &ServiceSpec, meta: &BTreeMap<String, String>, now: Instant) -> Self {
         let instance_id = instance_id(&spec.proto, &spec.addr);
-        let mut instance = serde_json::json!({
-            "id": &instance_id, "addr": &spec.addr, "proto": &spec.proto,
-        });
-        if !meta.is_empty() {
-            instance["meta"] = serde_json::json!(meta);
-        }
         let seed = seed(&instance_id);
         Self {
             spec: spec.clone(),
             instance_id,
-            instance: instance.to_string().into_bytes(),
+            meta: meta.clone(),
             step: Step::Idle,
             registered: false,
             due: now,
@@ -123,6 +119,16 @@ impl Registration {
             self.step = self.first_step();
             self.due = now;
         }
+    }
+
+    /// Marks the instance while its health check times out.
+    pub(super) fn set_timing_out(&mut self, times_out: bool, now: Instant) {
+        if times_out {
+            self.meta.insert(INSTANCE_CHECK_TIMES_OUT.to_owned(), "true".to_owned());
+        } else {
+            self.meta.remove(INSTANCE_CHECK_TIMES_OUT);
+        }
+        self.due = now;
     }
 
     /// Deregisters the service; false when it was not to be registered.
@@ -300,11 +306,18 @@ impl Registration {
     ) -> bool {
         let name = &self.spec.name;
         let instance = || format!("/services/{name}/instances/{}", self.instance_id);
+        let mut fields = serde_json::json!({
+            "id": &self.instance_id, "addr": &self.spec.addr, "proto": &self.spec.proto,
+        });
+        if !self.meta.is_empty() {
+            fields["meta"] = serde_json::json!(self.meta);
+        }
+        let fields = fields.to_string();
         let (method, own_path, body): (_, _, &[u8]) = match self.step {
             Step::CreateService => {
                 ("PUT", format!("/services/{name}"), br#"{"leader_type":"oldest"}"#)
             }
-            Step::PutInstance => ("PUT", instance(), &self.instance),
+            Step::PutInstance => ("PUT", instance(), fields.as_bytes()),
             Step::Remove => ("DELETE", instance(), b""),
             Step::Idle => return true,
         };
@@ -350,6 +363,11 @@ mod tests {
     fn instance_ids_are_what_discoverd_expects() {
         // The instance of a host, as the original registers it.
         assert_eq!(instance_id("tcp", "192.0.2.1:1113"), "064e7fa5bf5dc48faf91cddd43bf656e");
+    }
+
+    #[test]
+    fn timeouts_have_the_key_that_routers_expect() {
+        assert_eq!(INSTANCE_CHECK_TIMES_OUT, host_api::INSTANCE_CHECK_TIMES_OUT);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Formations: how many jobs of each process type of a release should run. They change only through scale
 //! requests (`scaling`) and scaling policies (`apps::autoscaling`).
 
+mod check_hosts;
 pub(crate) mod scaling;
 mod stream;
 
@@ -80,7 +81,7 @@ pub(crate) async fn get(
         drop(client);
         drop(connection);
         let delivery = Delivery::new(&caller, query.resolve.as_deref());
-        let found = delivery.apply(controller, Vec::from_iter(found)).await?.pop();
+        let found = deliver(delivery, controller, Vec::from_iter(found)).await?.pop();
         return Ok(Json(seen_by(&caller, found.ok_or(Error::NotFound)?)).into_response());
     }
     Ok(Json(formation).into_response())
@@ -145,8 +146,20 @@ pub(crate) async fn list(
         Vec::from_iter(page.into_iter().map(|formation| seen_by(&caller, formation)))
     };
     let pages = pages::read(&controller, active, store::formations::page);
-    let pages = pages.and_then(move |page| delivery.apply(controller.clone(), page));
+    let pages = pages.and_then(move |page| deliver(delivery, controller.clone(), page));
     pages::respond(pages.map_ok(show)).await
+}
+
+/// Adds what a scheduler needs to start jobs.
+async fn deliver(
+    delivery: Delivery,
+    controller: Controller,
+    mut formations: Vec<ExpandedFormation>,
+) -> Result<Vec<ExpandedFormation>> {
+    if matches!(delivery, Delivery::Values) {
+        check_hosts::fill(&controller, &mut formations).await?;
+    }
+    delivery.apply(controller, formations).await
 }
 
 /// A cluster admin can scale another app's release in an app, whose deployers do not get its secrets.

@@ -112,7 +112,8 @@ fn image(uri: &str) -> Value {
 async fn fill(server: &Server, id: String) -> TestApp {
     let image = image(&format!("http://user:{SECRET}@images.test/{id}"));
     let artifact = server.post("/artifacts", &image.to_string()).await.field("id");
-    let check = json!({"type": "http", "path": format!("/up?key={SECRET}"), "command": [SECRET]});
+    let check = json!({"type": "http", "path": format!("/up?key={SECRET}"), "command": [SECRET],
+        "headers": {"Authorization": SECRET}});
     let process = json!({"args": ["serve", SECRET], "env": {"OWN": SECRET}, "ports": [{"service": {"check": check}}]});
     let release = json!({
         "app_id": id, "artifacts": [artifact], "env": {"KEY": SECRET}, "processes": {"web": process},

@@ -121,9 +121,10 @@ impl Process {
                 "The port accepts connections".to_owned()
             }
             Some(check) => {
+                let when = if check.startup_only { " at startup" } else { "" };
                 let status = if check.status == 0 { 200 } else { check.status };
                 format!(
-                    "GET {} returns status {status}",
+                    "GET {} returns status {status}{when}",
                     if check.path.is_empty() { "/" } else { &check.path }
                 )
             }
@@ -294,6 +295,7 @@ pub fn edit_check(current: HealthCheck, fields: &Fields) -> Result<Option<Health
         status: number(fields, "status")?,
         threshold: number(fields, "threshold")?,
         interval: Duration::from_secs(number::<u32>(fields, "interval")?.into()).into(),
+        timeout: Duration::from_secs(number::<u32>(fields, "timeout")?.into()).into(),
         ..kept
     }))
 }

@@ -12,6 +12,8 @@ fn only_clearing_its_path_removes_a_check() {
         edit_check(current, &Fields::decode(form.as_bytes()).unwrap())
     };
     assert!(edit("http", "/up", "path=").unwrap().is_none());
+    let slow = edit("http", "/up", "path=/up&timeout=30").unwrap().unwrap();
+    assert_eq!(slow.timeout.duration().as_secs(), 30);
     for kind in ["command", "tcp"] {
         assert_eq!(edit(kind, "", "path=&interval=5").unwrap_err().field_name(), Some("path"));
         assert_eq!(edit(kind, "", "path=/up&status=204").unwrap().unwrap().status, 204);

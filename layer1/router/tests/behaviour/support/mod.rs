@@ -227,7 +227,12 @@ pub(crate) fn http_route(number: u32, domain: &str, service: &str) -> Route {
 }
 
 pub(crate) fn instance(addr: SocketAddr, job: &str) -> Instance {
-    Instance { addr: addr.to_string(), app: "demo".to_owned(), job: job.to_owned() }
+    Instance {
+        addr: addr.to_string(),
+        app: "demo".to_owned(),
+        job: job.to_owned(),
+        times_out: false,
+    }
 }
 
 /// An address that refuses connections. The socket reserves the port without listening.
