@@ -10,7 +10,7 @@ use controller_api::{
 };
 use host_api::{ActiveJob, VolumeInfo};
 use kit_ids::{AppId, HostId, JobId, ReleaseId, VolumeId};
-use placement::{FormationKey, Reservation};
+use placement::{Activity, FormationKey, Reservation};
 
 /// A call failed. The next round tries again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -155,6 +155,8 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         &self,
         service: &str,
     ) -> impl Future<Output = Result<BTreeSet<JobId>, Unavailable>> + Send;
+    /// The requests of jobs, according to the routers that respond.
+    fn activity(&self) -> impl Future<Output = BTreeMap<JobId, Activity>> + Send;
     /// Sends a host a job to start. It is no error if the host has the job already.
     fn add(
         &self,
@@ -162,7 +164,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         job: &host_api::Job,
     ) -> impl Future<Output = Result<(), NotAdded>> + Send;
     /// Takes a job out of its services and has it stopped, without waiting for its end. Open requests delay
-    /// the stop by at most `drain`.
+    /// the stop by at most `drain` from the first call; a later call replaces that limit.
     fn stop(
         &self,
         host: &HostInfo,

@@ -81,7 +81,7 @@ impl<C: Cluster> Scheduler<C> {
                 }
                 view.recorded.insert(id.clone(), record);
             }
-            self.send_stop(&host, &id).await;
+            self.send_stop(view, &host, &id).await;
         }
     }
 

@@ -14,7 +14,7 @@ use kit_ids::{AppId, HostId, JobId, VolumeId};
 use kit_tasks::Tasks;
 use kit_units::{Bytes, Millicpu};
 use parking_lot::Mutex;
-use placement::{FormationKey, Reservation};
+use placement::{Activity, FormationKey, Reservation};
 
 use crate::cluster::{
     Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, SavedHost, SavedOrder,
@@ -39,6 +39,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_STOPS: usize = 1024;
 /// Time for clients that resolve a service by DNS to notice the deregistration.
 const DEREGISTRATION_DELAY: Duration = Duration::from_millis(300);
+/// How often a waiting stop reads its limit again.
+const DRAIN_POLL: Duration = Duration::from_secs(1);
 
 /// Clients for controller, discoverd and hosts.
 #[derive(Debug)]
@@ -49,7 +51,8 @@ pub(crate) struct Live {
     routers: Routers,
     hosts: Mutex<BTreeMap<String, HostClient>>,
     token: Mutex<FencingToken>,
-    stopping: Arc<Mutex<BTreeSet<JobId>>>,
+    /// The jobs that are being stopped, and how long open requests may delay that.
+    stopping: Arc<Mutex<BTreeMap<JobId, Duration>>>,
 }
 
 /// Whether this scheduler's records are accepted by the controller.
@@ -244,6 +247,10 @@ impl Cluster for Live {
         }
     }
 
+    async fn activity(&self) -> BTreeMap<JobId, Activity> {
+        self.routers.activity().await
+    }
+
     async fn add(&self, host: &HostInfo, job: &host_api::Job) -> Result<(), NotAdded> {
         let client = self.host(host).map_err(NotAdded::Unavailable)?;
         add_job(&client, job).await
@@ -257,7 +264,8 @@ impl Cluster for Live {
         let (stopping, job) = (self.stopping.clone(), job.clone());
         {
             let mut stopping = stopping.lock();
-            if stopping.len() >= MAX_STOPS || !stopping.insert(job.clone()) {
+            let is_refused = stopping.len() >= MAX_STOPS && !stopping.contains_key(&job);
+            if is_refused || stopping.insert(job.clone(), drain).is_some() {
                 return Ok(());
             }
         }
@@ -266,8 +274,13 @@ impl Cluster for Live {
             match client.deregister_job(&job).await {
                 Ok(()) => {
                     tokio::time::sleep(DEREGISTRATION_DELAY).await;
-                    if !routers.drained(&job, drain).await {
-                        tracing::info!(%job, "stopping a job that still has requests");
+                    let started = tokio::time::Instant::now();
+                    while !routers.drained(&job, DRAIN_POLL).await {
+                        let limit = stopping.lock().get(&job).copied().unwrap_or_default();
+                        if started.elapsed() >= limit {
+                            tracing::info!(%job, "stopping a job that still has requests");
+                            break;
+                        }
                     }
                 }
                 Err(error) => {

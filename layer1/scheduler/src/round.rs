@@ -7,6 +7,7 @@ mod healing;
 mod moves;
 mod outage;
 mod replicas;
+mod scaling_down;
 mod starting;
 mod volumes;
 
@@ -113,7 +114,11 @@ impl<C: Cluster> Scheduler<C> {
         moves::wait_for_sealed(&view.volumes, &mut snapshot, now);
         self.read_databases(&view, &mut snapshot, now, wall).await;
         self.has_starting_jobs = snapshot.jobs.iter().any(|job| is_starting(job, wall));
-        let plan = placement::plan(&snapshot, &self.policy, now);
+        let mut plan = placement::plan(&snapshot, &self.policy, now);
+        if scaling_down::chooses_jobs(&plan, &snapshot) {
+            snapshot.load = self.read_load().await;
+            plan = placement::plan(&snapshot, &self.policy, now);
+        }
         // The controller may choose another host for new shared volumes, and then no event follows.
         self.has_starting_jobs |= plan.starts().any(|start| {
             let formation = snapshot.formations.get(&start.formation);
@@ -322,7 +327,7 @@ impl<C: Cluster> Scheduler<C> {
             }
         }
         self.cache.reported.insert(stop.job.clone(), JobState::Stopping);
-        self.send_stop(&stop.host, &stop.job).await;
+        self.send_stop(view, &stop.host, &stop.job).await;
     }
 
     async fn stop_restarted_jobs(&mut self, view: &View) {
@@ -340,16 +345,15 @@ impl<C: Cluster> Scheduler<C> {
             for active in host.report.jobs.iter().filter(|active| !active.status.has_ended()) {
                 let state = view.recorded.get(&active.job.id).and_then(|job| job.state);
                 if state == Some(JobState::Stopping) {
-                    self.send_stop(&host.info.id, &active.job.id).await;
+                    self.send_stop(view, &host.info.id, &active.job.id).await;
                 }
             }
         }
     }
 
-    pub(crate) async fn send_stop(&self, host: &HostId, job: &JobId) {
+    pub(crate) async fn send_stop(&self, view: &View, host: &HostId, job: &JobId) {
         let Some(host) = self.cache.hosts.get(host) else { return };
-        let active = host.report.jobs.iter().find(|active| active.job.id == *job);
-        let drain = records::drain_timeout(active.map(|active| &active.job));
+        let drain = self.drain_timeout(view, host, job);
         if let Err(error) = self.cluster.stop(&host.info, job, drain).await {
             tracing::warn!(%job, %error, "cannot send the stop request, retrying");
         }

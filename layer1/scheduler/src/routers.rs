@@ -8,12 +8,15 @@ use std::time::Duration;
 use kit_backoff::Backoff;
 use kit_ids::JobId;
 use kit_tasks::Tasks;
-use router_api::{Backend, Event};
+use placement::Activity;
+use router_api::{Backend, Event, JobLoad};
 use tokio::sync::watch;
 
 /// The service in which every router registers its API.
 const SERVICE: &str = "router-api";
 const EVENTS: &str = "/events?types=backend-up,backend-down,backend-drained";
+/// A round waits this long for the load of jobs.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The backends that each router still uses, by the router's address.
 type Busy = BTreeMap<String, BTreeSet<Backend>>;
@@ -43,6 +46,13 @@ impl Routers {
         let id = job.to_string();
         let is_free = |busy: &Busy| !busy.values().flatten().any(|backend| backend.job_id == id);
         tokio::time::timeout(at_most, busy.wait_for(is_free)).await.is_ok()
+    }
+
+    /// The requests of jobs, without those of routers that do not respond or are older than 0.5.0.
+    pub(crate) async fn activity(&self) -> BTreeMap<JobId, Activity> {
+        let addrs: Vec<String> = self.busy.borrow().keys().cloned().collect();
+        let loads = futures_util::future::join_all(addrs.into_iter().map(read_load)).await;
+        add_up(loads.into_iter().flatten())
     }
 
     async fn follow_all(&self, discoverd: &discoverd_api::Client, node: &Tasks) {
@@ -91,6 +101,7 @@ impl Routers {
         let client = kit_http::Client::new(&format!("http://{addr}"))?;
         let mut events = client.events(EVENTS, None).await?;
         pause.reset();
+        self.busy.send_modify(|busy| drop(busy.insert(addr.to_owned(), BTreeSet::new())));
         while let Some(Ok(event)) = events.next_json::<Event>().await {
             self.note(addr, event);
         }
@@ -114,6 +125,29 @@ impl Routers {
     }
 }
 
+async fn read_load(addr: String) -> Vec<JobLoad> {
+    let client = kit_http::Client::builder(&format!("http://{addr}"));
+    let loads = match client.request_timeout(LOAD_TIMEOUT).build() {
+        Ok(client) => client.get_json("/load").await,
+        Err(error) => Err(error),
+    };
+    loads.unwrap_or_else(|error| {
+        tracing::debug!(router = %addr, %error, "cannot read the load of jobs");
+        Vec::new()
+    })
+}
+
+fn add_up(loads: impl IntoIterator<Item = JobLoad>) -> BTreeMap<JobId, Activity> {
+    let mut jobs = BTreeMap::<JobId, Activity>::new();
+    for load in loads {
+        let Ok(id) = load.job_id.parse() else { continue };
+        let (job, age) = (jobs.entry(id).or_default(), load.response_age_millis);
+        job.open = job.open.saturating_add(load.open);
+        job.response_age = job.response_age.into_iter().chain(age.map(Duration::from_millis)).min();
+    }
+    jobs
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -125,6 +159,15 @@ mod tests {
             app: "demo".to_owned(),
             job_id: job.to_owned(),
         }
+    }
+
+    #[test]
+    fn the_loads_of_all_routers_are_added_up() {
+        let id = "host0-0f0e0d0c-1111-4222-8333-abcdefabcdef";
+        let load = |(open, age)| JobLoad { job_id: id.to_owned(), open, response_age_millis: age };
+        let jobs = add_up([(2, Some(9000)), (1, Some(40)), (4, None)].map(load));
+        let want = Activity { open: 7, response_age: Some(Duration::from_millis(40)) };
+        assert_eq!(Vec::from_iter(jobs.into_values()), [want]);
     }
 
     #[tokio::test]

@@ -13,6 +13,17 @@ const MAX_BACKOFF: Duration = Duration::from_secs(15 * 60);
 const STABLE: Duration = Duration::from_secs(5 * 60);
 /// After a longer gap between observations, a job may have recovered and failed again.
 const MAX_GAP: Duration = Duration::from_secs(30);
+/// A job with open requests must hang this many times as long before it is restarted: from outside, one long request
+/// to a single-threaded server looks like a deadlock.
+const OPEN_REQUESTS_FACTOR: u32 = 3;
+
+/// The requests of a job, over all routers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    pub open: u64,
+    /// The time since its last successful response.
+    pub response_age: Option<Duration>,
+}
 
 /// The state of a job and its health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +74,8 @@ struct Observed {
     /// Since when it has had this health.
     since: Mono,
     first_seen: Mono,
+    /// It is not restarted before this time, because it had requests.
+    spared_until: Mono,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,7 +101,8 @@ impl Healer {
             let unchanged = known.filter(|known| is_continuous && known.health == health);
             let since = unchanged.map_or(now, |known| known.since);
             let first_seen = known.map_or(now, |known| known.first_seen);
-            observed.insert(id, Observed { health, since, first_seen });
+            let spared_until = unchanged.map_or(Mono::ZERO, |known| known.spared_until);
+            observed.insert(id, Observed { health, since, first_seen, spared_until });
         }
         (self.jobs, self.observed_at) = (observed, now);
         let is_healthy =
@@ -121,9 +135,28 @@ impl Healer {
                 let end = backoff.last_restart + backoff.delay;
                 helped_at.filter(|_| backoff.exempts(job)).map_or(end, |at| at.min(end))
             });
-            (not_before.max(allowed).max(job.since + rule.restart_after), job.since, id)
+            let earliest = (job.since + rule.restart_after).max(job.spared_until);
+            (not_before.max(allowed).max(earliest), job.since, id)
         });
         due.min().map(|(at, _, id)| (id.clone(), at))
+    }
+
+    /// Postpones a restart that is due if the job may only be busy, and returns when it is due again. The time for
+    /// which a job hangs counts from its last response.
+    pub fn postpone_if_busy(
+        &mut self,
+        id: &JobId,
+        activity: Activity,
+        restart_after: Duration,
+        now: Mono,
+    ) -> Option<Mono> {
+        let job = self.jobs.get_mut(id)?;
+        let hung_for = now.since(job.since).min(activity.response_age.unwrap_or(Duration::MAX));
+        let factor = if activity.open > 0 { OPEN_REQUESTS_FACTOR } else { 1 };
+        let left = (restart_after * factor).saturating_sub(hung_for);
+        // The open requests may be cancelled before then.
+        job.spared_until = now + left.min(restart_after);
+        (!left.is_zero()).then_some(job.spared_until)
     }
 
     /// Notes that a job is being restarted. Repeated calls for one job count once.

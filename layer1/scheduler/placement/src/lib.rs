@@ -31,7 +31,7 @@ mod surplus;
 mod volumes;
 
 pub use databases::{Database, VolumeRole, databases_to_read};
-pub use healing::{Healer, HealingRule, Health};
+pub use healing::{Activity, Healer, HealingRule, Health};
 pub use plan::{
     Plan, ProtectedJobs, Start, StartReason, Step, Stop, StopReason, Unplaced, UnplacedReason,
     VolumeUse,

@@ -183,14 +183,14 @@ impl<'a> Planner<'a> {
         let (mut leaving, mut staying): (Vec<_>, Vec<_>) = jobs.into_iter().partition(leaves);
         // A job is moved only once enough others run elsewhere, so that draining interrupts nothing.
         let running = staying.iter().filter(|placed| placed.job.state == JobState::Running).count();
-        sort_for_stopping(&mut leaving);
+        sort_for_stopping(&mut leaving, self.load(demand));
         let dispensable = leaving.len().saturating_sub(wanted.saturating_sub(running));
         for placed in &leaving[..dispensable] {
             let reason =
                 self.reason_to_move(demand.process, *placed).unwrap_or(StopReason::Surplus);
             self.stop(placed.job, reason);
         }
-        sort_for_stopping(&mut staying);
+        sort_for_stopping(&mut staying, self.load(demand));
         let mut surplus = staying.len().saturating_sub(wanted);
         if surplus > 0 && demand.process.resurrect {
             sort_stand_ins_first(demand, &mut staying);
@@ -206,6 +206,12 @@ impl<'a> Planner<'a> {
         if missing > 0 {
             self.fill(demand, &staying, missing);
         }
+    }
+
+    /// `None` for jobs with volumes of their own: which data stays in use must not depend on the traffic.
+    fn load(&self, demand: ProcessDemand<'a>) -> Option<&'a BTreeMap<JobId, u64>> {
+        let has_data = demand.process.volumes.iter().any(|need| !need.delete_on_stop);
+        (!has_data && !demand.formation.system).then_some(&self.snapshot.load)
     }
 
     /// How many of the `missing` jobs wait for jobs that were told to stop: such a job may run until its host
@@ -299,7 +305,7 @@ impl<'a> Planner<'a> {
         }
         for number in 0..self.fleet.len() {
             let mut here = by_host.remove(&number).unwrap_or_default();
-            sort_for_stopping(&mut here);
+            sort_for_stopping(&mut here, self.load(demand));
             let stopping = of_type.stopping.iter().filter(|host| **host == number).count();
             self.reconcile_on_host(demand, number, &here, stopping);
         }
@@ -406,8 +412,8 @@ fn sort_stand_ins_first(demand: ProcessDemand<'_>, jobs: &mut [PlacedJob<'_>]) {
 }
 
 /// Sorts the jobs to stop first to the front: the least advanced ones, then those whose number another job has too,
-/// then the highest numbers, then the newest.
-fn sort_for_stopping(jobs: &mut [PlacedJob<'_>]) {
+/// then the least busy, then the highest numbers, then the newest.
+fn sort_for_stopping(jobs: &mut [PlacedJob<'_>], load: Option<&BTreeMap<JobId, u64>>) {
     jobs.sort_by(|a, b| {
         let (a, b) = (a.job, b.job);
         a.state
@@ -418,6 +424,7 @@ fn sort_for_stopping(jobs: &mut [PlacedJob<'_>]) {
         jobs.iter().map(|placed| (placed.job.number, &placed.job.id)).collect();
     jobs.sort_by_key(|placed| {
         let job = placed.job;
-        (job.state, job.number == 0 || holders.get(&job.number) == Some(&&job.id))
+        let holds_number = job.number == 0 || holders.get(&job.number) == Some(&&job.id);
+        (job.state, holds_number, load.and_then(|load| load.get(&job.id).copied()))
     });
 }

@@ -25,6 +25,9 @@ pub struct Snapshot {
     pub retries: Vec<Retry>,
     /// Hosts that refused a job, and until when they are not asked again.
     pub refusals: Vec<Refusal>,
+    /// The open requests of healthy jobs. When a count falls, the jobs that are missing here are stopped first, and
+    /// then the least busy ones.
+    pub load: BTreeMap<JobId, u64>,
     /// The number of this snapshot; the plan has the same one.
     pub generation: u64,
 }
@@ -171,7 +174,7 @@ pub struct Job {
     pub process: ProcessName,
     /// Its place in the life cycle.
     pub state: JobState,
-    /// The number in its name, or 0. The job with the highest number is stopped first.
+    /// The number in its name, or 0. Of equally busy jobs, the one with the highest number is stopped first.
     pub number: u32,
     /// When it was created. Of jobs with the same number, the newest is stopped first.
     pub created: Wall,

@@ -24,7 +24,15 @@ impl<C: Cluster> Scheduler<C> {
         let (due, later): (Vec<_>, Vec<_>) =
             plan(&mut self.cache, view, now).into_iter().partition(|restart| restart.at <= now);
         self.cache.next_restart = later.iter().map(|restart| restart.at).min();
-        for Restart { process, job: id, reason, .. } in due {
+        let activity = if due.is_empty() { BTreeMap::new() } else { self.cluster.activity().await };
+        for Restart { process, job: id, reason, restart_after, .. } in due {
+            let healer = self.cache.healers.entry(process.clone()).or_default();
+            let requests = activity.get(&id).copied().unwrap_or_default();
+            if let Some(at) = healer.postpone_if_busy(&id, requests, restart_after, now) {
+                tracing::info!(job = %id, open = requests.open, "not restarting a busy job");
+                self.cache.next_restart = self.cache.next_restart.into_iter().chain([at]).min();
+                continue;
+            }
             let Some(job) = view.recorded.get(&id) else { continue };
             let state = Some(JobState::Stopping);
             let record =
@@ -45,6 +53,7 @@ struct Restart {
     process: (FormationKey, ProcessName),
     job: JobId,
     at: Mono,
+    restart_after: Duration,
     reason: String,
 }
 
@@ -79,7 +88,7 @@ fn plan(cache: &mut Cache, view: &View, now: Mono) -> Vec<Restart> {
                 && let Some(active) = listed.get(&job)
             {
                 let reason = reason(active, restart_after);
-                restarts.push(Restart { process: process.clone(), job, at, reason });
+                restarts.push(Restart { process: process.clone(), job, at, restart_after, reason });
             }
             cache.healers.insert(process, healer);
         }

@@ -1,7 +1,7 @@
 //! The simulated cluster as schedulers see it. Each scheduler has a handle of its own, which can pause it in
 //! the middle of a round.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -336,12 +336,11 @@ impl Cluster for Simulated {
         });
         added.await.unwrap_or_else(|away| Err(NotAdded::Unavailable(away)))
     }
-    async fn stop(
-        &self,
-        host: &HostInfo,
-        job: &JobId,
-        _: std::time::Duration,
-    ) -> Result<(), Unavailable> {
+    async fn activity(&self) -> BTreeMap<JobId, placement::Activity> {
+        self.world().activity.clone()
+    }
+    async fn stop(&self, host: &HostInfo, job: &JobId, drain: Duration) -> Result<(), Unavailable> {
+        self.world().drains.insert(job.clone(), drain);
         if let Some(client) = self.served(&host.id) {
             return client.stop_job(job).await.map_err(|error| Unavailable(error.to_string()));
         }

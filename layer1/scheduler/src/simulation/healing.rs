@@ -6,6 +6,7 @@ use std::time::Duration;
 use controller_api::{ExpandedFormation, Job, META_SYSTEM_APP};
 use host_api::{ActiveJob, JobStatus};
 use kit_ids::JobId;
+use placement::Activity;
 
 use super::SEEDS;
 use super::handle::Simulated;
@@ -111,5 +112,32 @@ async fn deployments_system_apps_and_old_checks_are_left_alone() {
         cluster.world().edit_formation = edit;
         cluster.run(&mut scheduler, 10).await;
         assert_eq!(reasons(&cluster.world()).len(), restarts);
+    }
+}
+
+#[tokio::test]
+async fn only_the_failing_job_without_responses_is_restarted() {
+    let (cluster, mut scheduler) = start(1).await;
+    let mut busy = fail_all(&mut cluster.world());
+    let hung = busy.pop_last().expect("a job");
+    let activity = Activity { open: 8, response_age: Some(Duration::from_secs(1)) };
+    cluster.world().activity = busy.into_iter().map(|id| (id, activity)).collect();
+    cluster.run(&mut scheduler, 200).await;
+    assert_eq!(Vec::from_iter(cluster.world().drains.keys().cloned()), [hung]);
+}
+
+#[tokio::test]
+async fn scaling_down_removes_the_least_busy_job_and_waits_for_its_requests() {
+    for least_busy in 0..3 {
+        let (cluster, mut scheduler) = start(1).await;
+        let ids = Vec::from_iter(running(&mut cluster.world()).map(|it| it.job.id.clone()));
+        for (index, id) in ids.iter().enumerate() {
+            let open = if index == least_busy { 1 } else { 2 };
+            cluster.world().activity.insert(id.clone(), Activity { open, response_age: None });
+        }
+        cluster.world().wanted = 2;
+        cluster.round(&mut scheduler).await;
+        let drains = Vec::from_iter(cluster.world().drains.clone());
+        assert_eq!(drains, [(ids[least_busy].clone(), Duration::from_secs(300))]);
     }
 }

@@ -145,6 +145,10 @@ pub(super) struct World {
     pub(super) durable: DurableState,
     /// Hosts that are real HTTP servers.
     pub(super) served: BTreeMap<HostId, HostClient>,
+    /// What the routers report.
+    pub(super) activity: BTreeMap<JobId, placement::Activity>,
+    /// The latest time that each stopped job got for its open requests.
+    pub(super) drains: BTreeMap<JobId, std::time::Duration>,
     pub(super) latest_token: u64,
     pub(super) at: u64,
     pub(super) most_alive: usize,
@@ -174,6 +178,8 @@ impl World {
         Self {
             wanted,
             successors: 0,
+            activity: BTreeMap::new(),
+            drains: BTreeMap::new(),
             restart_step: None,
             edit_formation: |_| {},
             asked: [1, 0],

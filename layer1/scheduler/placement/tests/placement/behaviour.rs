@@ -44,6 +44,22 @@ fn scaling_down_leaves_the_lowest_numbers_once_each() {
 }
 
 #[test]
+fn scaling_down_stops_unhealthy_jobs_and_then_the_least_busy() {
+    let mut world = World::with_hosts(&["a"]);
+    for (number, open) in [(1, Some(0)), (2, None), (3, Some(7)), (4, Some(0)), (5, Some(2))] {
+        world.job(&key(1, 1), "web", "a", JobState::Running);
+        let job = world.snapshot.jobs.last_mut().unwrap();
+        job.number = number;
+        world.snapshot.load.extend(open.map(|open| (job.id.clone(), open)));
+    }
+    for (count, numbers) in [(4, &[1, 3, 4, 5][..]), (3, &[1, 3, 5]), (1, &[3])] {
+        world.want(&key(1, 1), "web", process(count));
+        world.apply(&world.plan(), JobState::Running);
+        assert_eq!(world.snapshot.jobs.iter().map(|job| job.number).collect::<Vec<_>>(), numbers);
+    }
+}
+
+#[test]
 fn unplaced_jobs_have_a_reason() {
     let mut world = World::default();
     world.want(&key(1, 1), "web", process(2));

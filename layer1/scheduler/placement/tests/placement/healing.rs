@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use kit_clock::Mono;
-use placement::{Healer, HealingRule, Health};
+use placement::{Activity, Healer, HealingRule, Health};
 use proptest::prelude::*;
 
 const RULE: HealingRule = HealingRule {
@@ -176,4 +176,25 @@ proptest! {
         model.run(1000 * count as u64);
         prop_assert_eq!(model.healthy(), count);
     }
+}
+
+#[test]
+fn requests_postpone_a_restart() {
+    // When a job that fails its check is restarted, if its requests end and its responses stop at these seconds.
+    let restart = |open_until: u64, responds_until: Option<u64>| {
+        let (mut healer, id) = (Healer::default(), Job::default().id());
+        (0..1000).find(|second: &u64| {
+            let now = Mono::ZERO + Duration::from_secs(*second);
+            healer.observe([(id.clone(), Health::Failing)], now);
+            let age = responds_until.map(|last| Duration::from_secs(second.saturating_sub(last)));
+            let activity = Activity { open: u64::from(*second < open_until), response_age: age };
+            healer.next_restart(&RULE).is_some_and(|(_, at)| at <= now)
+                && healer.postpone_if_busy(&id, activity, RULE.restart_after, now).is_none()
+        })
+    };
+    assert_eq!(restart(0, None), Some(60), "a deadlock without visitors");
+    assert_eq!(restart(100, None), Some(120), "the visitors give up");
+    assert_eq!(restart(1000, None), Some(180), "a deadlock with visitors, or one long request");
+    assert_eq!(restart(1000, Some(1000)), None, "it completes requests");
+    assert_eq!(restart(1000, Some(300)), Some(480), "it hangs later");
 }
