@@ -89,7 +89,12 @@ async fn send(
                 },
             };
             match attempt.send(sender, is_reused, outgoing).await {
-                Ok((sender, response)) => return Ok((guard, sender, response)),
+                Ok((sender, response)) => {
+                    if is_reused && hold.has_waited() {
+                        target.service.outage.end();
+                    }
+                    return Ok((guard, sender, response));
+                }
                 Err(SendError::Final(failure)) => return Err(failure),
                 Err(SendError::Closed(request)) => outgoing = request,
                 Err(SendError::Unacknowledged(request)) => {

@@ -68,6 +68,10 @@ impl Hold {
         }
     }
 
+    pub(super) fn has_waited(&self) -> bool {
+        self.deadline.is_some()
+    }
+
     /// Returns false if no backend is expected.
     pub(crate) async fn wait_in_queue(
         &mut self,
@@ -112,6 +116,6 @@ impl Hold {
             return false;
         }
         let since = target.service.outage.observe(&target.app);
-        since.is_some_and(|since| self.deadline.is_some() || since.elapsed() < limit)
+        since.is_some_and(|since| self.has_waited() || since.elapsed() < limit)
     }
 }
