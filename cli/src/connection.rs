@@ -78,15 +78,22 @@ fn client_of(cluster: &Cluster, url: &str, author: Option<&str>) -> Result<Clien
     Ok(builder.build()?)
 }
 
-/// Whether a client without the cluster's pin can verify the controller.
+/// Whether other machines can verify a pinned cluster without its pin. The pinned certificate does not count, because
+/// this machine may be the only one that trusts the cluster's CA.
 pub(crate) async fn works_without_pin(cluster: &Cluster) -> bool {
-    let (url, unpinned) = (&cluster.controller_url, Cluster::default());
-    let ping = async {
-        let client = builder_for(&unpinned, url).ok()?.build().ok()?;
-        Controller::from_http(client).ping().await.ok()
+    let Some(domain) = cluster.controller_url.strip_prefix("https://controller.") else {
+        return false;
     };
-    url.starts_with("https://")
-        && matches!(tokio::time::timeout(PROBE_TIMEOUT, ping).await, Ok(Some(())))
+    let (url, unpinned) = (format!("https://dashboard.{domain}"), Cluster::default());
+    let probe = async { accepts(&unpinned, &url).await && !accepts(cluster, &url).await };
+    tokio::time::timeout(PROBE_TIMEOUT, probe).await.unwrap_or(false)
+}
+
+/// Whether a client with the cluster's TLS settings can connect to the URL. It sends no key.
+async fn accepts(cluster: &Cluster, url: &str) -> bool {
+    let Ok(Ok(client)) = builder_for(cluster, url).map(ClientBuilder::build) else { return false };
+    let response = client.send(kit_http::Request::get(kit_http::STATUS_PATH)).await;
+    !response.is_err_and(|error| error.is_connect())
 }
 
 /// The proxy and TLS settings for one of the cluster's services.

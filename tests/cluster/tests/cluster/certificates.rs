@@ -74,6 +74,8 @@ fn clients_need_no_pin_once_the_dashboard_has_a_certificate() {
             std::fs::write(&path, pem).map(|()| path.display().to_string())
         };
         let roots = write("roots.pem", authority.cert_pem())?;
+        let cluster_ca = platform.flynn(&["-a", "controller", "env", "get", "CA_CERT"])?;
+        let imported = write("imported.pem", &cluster_ca)?;
         let (cert, key) =
             (write("cert.pem", identity.chain_pem())?, write("key.pem", identity.key_pem())?);
         let token = platform.key()?;
@@ -85,7 +87,7 @@ fn clients_need_no_pin_once_the_dashboard_has_a_certificate() {
                 .env("FLYNN_TOKEN", &token);
             anyhow::Ok(command.output()?.status.success())
         };
-        let invite = |email: &str| {
+        let invite = |email: &str, roots: &str| {
             let mut command = platform.flynn_command(&[
                 "user",
                 "invite",
@@ -93,11 +95,12 @@ fn clients_need_no_pin_once_the_dashboard_has_a_certificate() {
                 "--team=default",
                 "--role=admin",
             ])?;
-            let link = String::from_utf8(command.env("SSL_CERT_FILE", &roots).output()?.stdout)?;
+            let link = String::from_utf8(command.env("SSL_CERT_FILE", roots).output()?.stdout)?;
             ensure!(link.contains("/invite#"), "{link}");
             anyhow::Ok(link)
         };
-        ensure!(invite("first@example.test")?.contains("&pin="));
+        ensure!(invite("first@example.test", &roots)?.contains("&pin="));
+        ensure!(invite("other@example.test", &imported)?.contains("&pin="));
 
         platform.flynn(&[
             "-a",
@@ -113,7 +116,7 @@ fn clients_need_no_pin_once_the_dashboard_has_a_certificate() {
         until("a client needs no pin", async || succeeds_without_pin(&["apps"]).unwrap_or(false))
             .await?;
         ensure!(succeeds_without_pin(&["-a", "controller", "pg", "psql", "--", "-c", "SELECT 1"])?);
-        ensure!(!invite("second@example.test")?.contains("&pin="));
+        ensure!(!invite("second@example.test", &roots)?.contains("&pin="));
         let mut curl = platform.node.host.command("curl");
         curl.args([
             "-si",
