@@ -117,7 +117,22 @@ impl<'a> Buildah<'a> {
                 break status;
             }
         };
-        check_status(format!("the build of {}", self.dockerfile.path), status, kills)
+        check_status(format!("the build of {}", self.dockerfile.path), status, kills)?;
+        self.warn_of_high_owners();
+        Ok(())
+    }
+
+    /// During the build, root owns such files of a base image, so a layer that changes them has them as root's.
+    fn warn_of_high_owners(&self) {
+        let root = self.dockerfile.storage.join("storage");
+        if let Some(id) = super::storage::high_owner(&root, &format!("{IMAGE}:latest")) {
+            let mapped = kit_oci::map_id(id.into());
+            self.build.output.warning(&format!(
+                "The base image has files of the ID {id}, which is {mapped} in jobs. Those that the build\n\
+                 has changed, and directories that it has written to, now belong to root.\n\
+                 If the app must write to them, add `USER root` and `RUN chown -R {mapped} DIRECTORY` before its USER"
+            ));
+        }
     }
 
     /// After a failed pull that may succeed next time, waits or follows the image's redirect, and returns true.

@@ -11,6 +11,7 @@ mod logins;
 mod operator;
 mod pulls;
 mod redaction;
+mod storage;
 mod syntax;
 mod translate;
 
