@@ -173,6 +173,8 @@ impl Server {
         data.remove_lock()?;
         let mut program = installation.command("postgres", data.account()).args(["-D"]);
         program.command.arg(data.path()).stdin(Stdio::null()).stdout(Stdio::inherit());
+        // Backends give up the job's protection, so that the kernel kills one huge query instead of all apps.
+        program.command.env("PG_OOM_ADJUST_FILE", "/proc/self/oom_score_adj");
         let child = program.command.spawn().map_err(|source| program.start_error(source))?;
         Ok(Self { child })
     }
