@@ -26,7 +26,8 @@ pub(crate) async fn keep_relieving(host: Arc<Host>) {
         let evicted_pages =
             fs::read_to_string(VMSTAT).ok().and_then(|text| evictions(&text)).unwrap_or(0);
         let (total, available) = (Bytes(space.total), Bytes(space.free));
-        let memory = HostMemory { total, available, stalled, evicted_pages };
+        let protected_cache = crate::runner::protected_cache(&host);
+        let memory = HostMemory { total, available, protected_cache, stalled, evicted_pages };
         if !detector.check(start.elapsed(), memory) {
             continue;
         }

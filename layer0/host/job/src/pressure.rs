@@ -26,6 +26,8 @@ pub fn protected_memory(total: Bytes) -> Bytes {
 pub struct HostMemory {
     pub total: Bytes,
     pub available: Bytes,
+    /// The part of `available` that is the platform's page cache and cannot be evicted.
+    pub protected_cache: Bytes,
     /// How long tasks have waited for memory since the boot, if the kernel reports it.
     pub stalled: Option<Duration>,
     /// The pages evicted since the boot for the host's needs, without those at a job's own limit.
@@ -33,9 +35,8 @@ pub struct HostMemory {
 }
 
 /// A host thrashes if, during a whole window, memory is short, the kernel evicts pages, and tasks
-/// wait for memory half of the time. Waiting alone may come from a job at its own limit. The
-/// platform's protected page cache counts as available although it is not, so it raises the
-/// threshold. Where waiting is not measured, only a nearly exhausted host counts as short.
+/// wait for memory half of the time. Waiting alone may come from a job at its own limit, and
+/// evictions from any file I/O. Where waiting is not measured, the threshold is half as high.
 #[derive(Clone, Debug, Default)]
 pub struct ThrashingDetector {
     /// The start of the window, and the reading then.
@@ -49,9 +50,9 @@ impl ThrashingDetector {
     /// Whether a job must be killed. `now` is the time since any fixed moment.
     pub fn check(&mut self, now: Duration, memory: HostMemory) -> bool {
         let short = (memory.total.0 / 10).clamp(SHORT_MIN.0, SHORT_MAX.0);
-        let protected = protected_memory(memory.total).0;
-        let short = if memory.stalled.is_some() { short + protected } else { short / 2 };
-        if memory.total.0 == 0 || memory.available.0 >= short {
+        let short = if memory.stalled.is_some() { short } else { short / 2 };
+        let available = memory.available.0.saturating_sub(memory.protected_cache.0);
+        if memory.total.0 == 0 || available >= short {
             self.window = None;
             return false;
         }
@@ -86,7 +87,8 @@ pub fn choose_victim<T>(jobs: impl IntoIterator<Item = (T, JobMemory)>) -> Optio
 mod tests {
     use super::*;
 
-    /// The seconds, out of 12, at which a host of 1,831 MiB kills a job.
+    /// The seconds, out of 12, at which a host of 1,831 MiB kills a job. `available` is without
+    /// the protected page cache.
     fn kills(
         available: impl Fn(u64) -> u64,
         stalled_percent: Option<u64>,
@@ -95,7 +97,8 @@ mod tests {
         let mut detector = ThrashingDetector::default();
         let memory = |second: u64| HostMemory {
             total: Bytes::mib(1831),
-            available: Bytes::mib(available(second)),
+            available: Bytes::mib(available(second) + 200),
+            protected_cache: Bytes::mib(200),
             stalled: stalled_percent.map(|it| Duration::from_millis(9000 + second * it * 10)),
             evicted_pages: 1_000_000 + second * evictions,
         };
@@ -104,11 +107,11 @@ mod tests {
 
     #[test]
     fn only_a_lasting_shortage_with_stalls_kills() {
-        assert_eq!(kills(|_| 400, Some(80), 9000), [5, 10]);
+        assert_eq!(kills(|_| 150, Some(80), 9000), [5, 10]);
         assert_eq!(kills(|second| if second == 3 { 900 } else { 100 }, Some(80), 9000), [9]);
         assert!(kills(|_| 20, Some(10), 9000).is_empty(), "full, but progressing");
         assert!(kills(|_| 100, Some(100), 10).is_empty(), "a job thrashes at its own limit");
-        assert!(kills(|_| 900, Some(100), 9000).is_empty(), "a scan of large files");
+        assert!(kills(|_| 250, Some(100), 9000).is_empty(), "the same during a backup");
         assert_eq!(kills(|_| 20, None, 9000), [5, 10]);
         assert!(kills(|_| 100, None, 9000).is_empty());
     }

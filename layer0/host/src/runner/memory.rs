@@ -32,6 +32,12 @@ pub(crate) fn cgroup_of(host: &Host, job: &Job) -> Option<JobCgroup> {
     CGROUPS.as_ref()?.job(prefix, partition.as_str(), job.id.as_str()).ok()
 }
 
+/// The platform's page cache that the kernel reports as available, but cannot evict.
+pub(crate) fn protected_cache(host: &Host) -> Bytes {
+    let trees = CGROUPS.as_ref();
+    trees.and_then(|trees| trees.protected_cache(&host.config.cgroup_prefix)).unwrap_or_default()
+}
+
 /// Watches one job's cgroup for thrashing.
 #[derive(Debug)]
 pub(super) struct MemoryWatch {

@@ -34,7 +34,7 @@ pub(crate) use adopt::adopt_all;
 use cleanup::CleanUpError;
 use follow::End;
 pub(crate) use follow::wire_stream;
-pub(crate) use memory::cgroup_of;
+pub(crate) use memory::{cgroup_of, protected_cache};
 pub(crate) use prepare::{describe_running, parse_partition, watched};
 use pump::LogStart;
 pub(crate) use stop::{StopError, shut_down, stop, stop_all};

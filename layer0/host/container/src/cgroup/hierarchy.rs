@@ -132,6 +132,17 @@ impl Cgroups {
         Ok(())
     }
 
+    /// The page cache that [`protect_platform`](Self::protect_platform) keeps in memory now. The kernel
+    /// reports it as available all the same. `None` without protection.
+    pub fn protected_cache(&self, prefix: &str) -> Option<Bytes> {
+        let dir = self.unified.as_ref()?.join(files::relative(&[prefix, "system"]).ok()?);
+        let protected = files::number(&dir.join("memory.min"))?;
+        let used = files::number(&dir.join("memory.current"))?;
+        let stat = |key| files::keyed_number(&dir.join("memory.stat"), key);
+        let cache = stat("active_file")?.saturating_add(stat("inactive_file")?);
+        Some(Bytes(cache.saturating_sub(used.saturating_sub(protected))))
+    }
+
     /// Moves a supervisor out of the daemon's systemd unit, into a cgroup beside the partitions.
     pub(crate) fn adopt_supervisor(&self, prefix: &str, pid: u32) -> io::Result<()> {
         let path = files::relative(&[prefix, SUPERVISORS])?;
@@ -252,5 +263,20 @@ mod tests {
             "30 23 0:26 / /sys/fs/cgroup rw,nosuid shared:4 - cgroup2 cgroup2 rw,nsdelegate\n",
         );
         assert_eq!(found.mode(), CgroupMode::V2);
+    }
+
+    #[test]
+    fn only_page_cache_within_the_protected_amount_is_protected() {
+        let root = tempfile::tempdir().unwrap();
+        let mount = format!("1 1 0:1 / {} rw - cgroup2 none rw", root.path().display());
+        let (trees, dir) = (Cgroups::from_mountinfo(&mount), root.path().join("flynn/system"));
+        assert_eq!(trees.protected_cache("flynn"), None);
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join("memory.min"), "400").unwrap();
+        fs::write(dir.join("memory.stat"), "inactive_file 50\nactive_file 150\n").unwrap();
+        for (used, want) in [("300", 200), ("450", 150), ("900", 0)] {
+            fs::write(dir.join("memory.current"), used).unwrap();
+            assert_eq!(trees.protected_cache("flynn"), Some(Bytes(want)), "{used}");
+        }
     }
 }
