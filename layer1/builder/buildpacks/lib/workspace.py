@@ -181,17 +181,36 @@ def outer_lock_files():
                     yield path.relative_to(REST), path.parent == root
 
 
+def paths_in_app(content: str) -> list[Path]:
+    """The paths below /app that a text has, relative to it."""
+    found = re.findall(r"(?<![\w.@~-])(?:/app|\$HOME|\$\{HOME\})(?![\w.-])([\w./@-]*)", content)
+    return [Path(path.lstrip("/")) for path in found]
+
+
+def expects_workspace(path: Path) -> bool:
+    # The app may have a subdirectory with its own name, such as app/app.
+    is_own = (APP / PROJECT).exists() and (APP / path).exists()
+    return path.is_relative_to(PROJECT) and not is_own
+
+
 def why_not_move() -> str | None:
-    """What would break if the app moved from /app to /app/PROJECT."""
-    old_path = re.compile(rf"(?<![\w.@~-])(/app|\$HOME|\$\{{HOME\}})/(?!{re.escape(str(PROJECT))}(?![\w.-]))")
-    texts = {"a volume": os.environ.get("FLYNN_VOLUMES", "")}
-    texts |= {name: text(APP / name) for name in ("Procfile", "app.json", ".profile")}
-    texts["package.json"] = json.dumps(package(APP).get("scripts"))
+    """What would break if the app moved from /app to /app/PROJECT.
+
+    Volumes decide alone, and a path in /app/PROJECT outweighs others: otherwise a new variable could move an app away
+    from its data.
+    """
+    volumes = {"a volume": os.environ.get("FLYNN_VOLUMES", "")}
+    others = {"a mounted file or a process setting": os.environ.get("FLYNN_APP_PATHS", "")}
+    others |= {name: text(APP / name) for name in ("Procfile", "app.json", ".profile")}
+    others["package.json"] = json.dumps(package(APP).get("scripts"))
     if len(sys.argv) > 4 and sys.argv[4]:
-        texts |= {f"the variable {file.name}": text(file) for file in sorted(Path(sys.argv[4]).glob("*"))}
-    for name, content in texts.items():
-        if old_path.search(content):
-            return f"{name} has a path in /app, which would have to be in /app/{PROJECT}"
+        others |= {f"the variable {file.name}": text(file) for file in sorted(Path(sys.argv[4]).glob("*"))}
+    for texts in (volumes, others):
+        paths = [(name, path) for name, content in texts.items() for path in paths_in_app(content)]
+        if any(expects_workspace(path) for _, path in paths):
+            return None
+        if paths:
+            return f"{paths[0][0]} has a path in /app, which would have to be in /app/{PROJECT}"
     buildpacks = text(APP / ".buildpacks") + "".join(re.findall(r'(?s)"buildpacks"\s*:\s*\[.*?\]', text(APP / "app.json")))
     if re.search(r"://(?!github\.com/heroku/heroku-buildpack-(nodejs|python|ruby|php|java|go|apt)\b)", buildpacks):
         return "a custom buildpack expects the app at the root"

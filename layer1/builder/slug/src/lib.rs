@@ -45,5 +45,7 @@ pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";
 pub const CLUSTER_CA_VARIABLE: &str = "CLUSTER_CA_CERT";
 /// The buildpacks' variable with the paths of the app's volumes, one per line.
 pub const VOLUMES_VARIABLE: &str = "FLYNN_VOLUMES";
+/// The buildpacks' variable with the paths in `/app` that the app's files and process settings use, one per line.
+pub const APP_PATHS_VARIABLE: &str = "FLYNN_APP_PATHS";
 /// The prefix of an app variable that is only a Dockerfile's argument, and never a setting of the build.
 pub const ARGUMENT_PREFIX: &str = "FLYNN_BUILD_ARG_";

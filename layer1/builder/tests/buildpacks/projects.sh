@@ -165,8 +165,13 @@ test_a_member_that_depends_on_its_place_is_not_moved() {
   contains "$(placement)" 'because a custom buildpack'
   put env/DB 'sqlite:////app/db'
   contains "$(placement)" 'because the variable DB has a path in /app'
-  put member/Procfile 'web: node /app/main.js'
+  put member/Procfile 'web: cd /app && node main.js'
   contains "$(placement)" 'because Procfile has a path in /app'
+  contains "$(FLYNN_APP_PATHS=/app/config.json placement)" 'because a mounted file'
+  # Nothing else separates an app from its volume.
+  contains "$(FLYNN_VOLUMES=$'/app/cache\n/app/apps/api/data' placement)" 'is a member'
+  contains "$(FLYNN_APP_PATHS=/app/apps/api/config.json placement)" 'is a member'
+  contains "$(FLYNN_VOLUMES=/app/data FLYNN_APP_PATHS=/app/apps/api/x placement)" 'because a volume'
   put member/package-lock.json ''
   same "$(placement)" ''
 }

@@ -238,6 +238,10 @@ fn env(
     set("CONTROLLER_KEY", &token(context, slug)?);
     if context.method == super::Method::Buildpack {
         set(&format!("{BUILD_ENV}{}", slug::VOLUMES_VARIABLE), &volume_paths(context));
+        let paths = context.target.release.as_ref().map(app_paths).unwrap_or_default();
+        if !paths.is_empty() {
+            set(&format!("{BUILD_ENV}{}", slug::APP_PATHS_VARIABLE), &paths);
+        }
     }
     Ok(env)
 }
@@ -248,6 +252,24 @@ fn volume_paths(context: &StageContext<'_>) -> String {
     let declared = context.process_settings.volumes.values().flatten();
     let volumes = processes.flat_map(|process| &process.volumes).chain(declared);
     volumes.map(|volume| volume.path.as_str()).collect::<Vec<_>>().join("\n")
+}
+
+/// The paths in `/app` of a release's files and process settings, one per line. The rest of a command may be secret.
+fn app_paths(release: &Release) -> String {
+    const MAX_PATHS: usize = 32;
+    const MAX_LENGTH: usize = 1024;
+    let mut texts = Vec::from_iter(controller_api::files::paths(release).map(str::to_owned));
+    for name in release.types_with_run_settings() {
+        let run = release.run_settings(&name);
+        let check = run.check.map(|check| check.command);
+        texts.extend([run.entrypoint, run.command, check].into_iter().flatten().flatten());
+        texts.push(run.working_dir);
+    }
+    let is_separator = |c: char| !c.is_alphanumeric() && !"/._-".contains(c);
+    let words = texts.iter().flat_map(|text| text.split(is_separator));
+    let paths = words
+        .filter(|word| std::path::Path::new(word).starts_with("/app") && word.len() <= MAX_LENGTH);
+    Vec::from_iter(paths.take(MAX_PATHS)).join("\n")
 }
 
 /// In place of the cluster's key: good for this slug, and not for long.
@@ -348,5 +370,24 @@ pub(super) async fn stop(platform: &Client, app: &str, slug: &ArtifactId) {
             Err(error) => tracing::debug!(%error, "cannot list jobs"),
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_paths_in_app_are_taken_from_commands() {
+        let command = ["sh", "-c", "x --db=pg://a:secret@b/app --conf=/app/a.conf /application"];
+        let command = Some(command.map(str::to_owned).into());
+        let run = controller_api::RunSettings {
+            command,
+            working_dir: "/app".into(),
+            ..Default::default()
+        };
+        let mut release = Release::default();
+        release.set_run_settings("web", &run);
+        assert_eq!(app_paths(&release), "/app/a.conf\n/app");
     }
 }
