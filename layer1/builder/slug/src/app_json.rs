@@ -166,7 +166,7 @@ impl AppJson {
         };
         let mut app = Self::default();
         app.read_env(keys.take("env"));
-        app.read_scripts(keys.take("scripts"));
+        app.read_scripts(text, keys.take("scripts"))?;
         app.read_buildpacks(keys.take("buildpacks"));
         app.stack = app.lenient("stack", keys.take("stack"), "a string");
         let (addons, ignored) = addons(&keys.parse("addons")?);
@@ -211,21 +211,17 @@ impl AppJson {
         }
     }
 
-    fn read_scripts(&mut self, section: Option<&RawValue>) {
-        for (name, value) in self.members("scripts", section) {
-            let key = format!("scripts.{name}");
-            if name != "postdeploy" && name != "release" {
-                self.ignored.push(key);
-                continue;
-            }
-            let script = self.lenient(&key, Some(value), "a string, or an object with command");
-            let command = script.map(RawScript::command).filter(|text| !text.trim().is_empty());
-            if name == "release" {
-                self.release = command;
-            } else {
-                self.postdeploy = command;
-            }
-        }
+    fn read_scripts(&mut self, text: &str, section: Option<&RawValue>) -> Result<(), AppJsonError> {
+        let mut scripts = self.members("scripts", section);
+        let command = |script: RawScript| Some(script.command()).filter(|it| !it.trim().is_empty());
+        // Ignoring the release command would deploy code without its migrations.
+        self.release =
+            strict(text, "scripts.release", scripts.remove("release"))?.and_then(command);
+        let (script, expected) =
+            (scripts.remove("postdeploy"), "a string or an object with command");
+        self.postdeploy = self.lenient("scripts.postdeploy", script, expected).and_then(command);
+        self.ignored.extend(scripts.keys().map(|name| format!("scripts.{name}")));
+        Ok(())
     }
 
     fn read_buildpacks(&mut self, section: Option<&RawValue>) {
@@ -381,7 +377,7 @@ impl TryFrom<Value> for Seconds {
 }
 
 #[derive(Deserialize)]
-#[serde(untagged)]
+#[serde(untagged, expecting = "expected a string or an object with command")]
 enum RawScript {
     Text(String),
     Sized { command: String },
@@ -497,6 +493,7 @@ mod tests {
     fn errors_in_our_own_keys_include_the_line_and_the_key() {
         for (text, want) in [
             ("{\n  \"volumes\": {},\n}", "app.json, line 3: trailing comma"),
+            (r#"{"scripts": {"release": []}}"#, "app.json, line 1: scripts.release: expected a"),
             ("{\n\"volumes\": [1]\n}", "app.json, line 2: volumes: invalid type: sequence"),
             ("{\"routes\": [\n{\"host\": 1}]}", "app.json, line 2: routes: unknown field `host`"),
             (
