@@ -6,6 +6,10 @@ use serde_json::Value;
 
 /// Keys of a check that only describe it.
 const INFORMATION: [&str; 2] = ["name", "description"];
+/// The controller's limits. A value beyond them is reported as ignored, so that it fails no push.
+const MAX_TIMEOUT: u64 = 600;
+const MAX_HEADERS: usize = 16;
+const MAX_HEADER_BYTES: usize = 4096;
 
 /// An HTTP health check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,7 +59,7 @@ fn parse_check(entry: &Value, position: &str, ignored: &mut Vec<String>) -> Http
             ("path", Value::String(path)) => check.path.clone_from(path),
             ("content", Value::String(text)) => check.content.clone_from(text),
             ("type", Value::String(kind)) => check.startup_only = kind == "startup",
-            ("timeout", seconds) if seconds.is_u64() => {
+            ("timeout", seconds) if seconds.as_u64().is_some_and(|it| it <= MAX_TIMEOUT) => {
                 check.timeout = seconds.as_u64().unwrap_or_default();
             }
             ("httpHeaders", Value::Array(headers)) => {
@@ -64,7 +68,10 @@ fn parse_check(entry: &Value, position: &str, ignored: &mut Vec<String>) -> Http
                         (Some(name), Some(host)) if name.eq_ignore_ascii_case("host") => {
                             host.clone_into(&mut check.host);
                         }
-                        (Some(name), Some(value)) => {
+                        (Some(name), Some(value))
+                            if check.headers.len() < MAX_HEADERS
+                                && is_valid_header(name, value) =>
+                        {
                             check.headers.insert(name.to_owned(), value.to_owned());
                         }
                         _ => ignored.push(format!("{position}.httpHeaders[{index}]")),
@@ -78,11 +85,30 @@ fn parse_check(entry: &Value, position: &str, ignored: &mut Vec<String>) -> Http
     check
 }
 
+fn is_valid_header(name: &str, value: &str) -> bool {
+    !name.is_empty()
+        && name.len() + value.len() <= MAX_HEADER_BYTES
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        && value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic())
+        && !["content-length", "transfer-encoding"].contains(&name.to_ascii_lowercase().as_str())
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn values_that_the_controller_would_refuse_are_ignored() {
+        let headers = [("A b", "c"), ("A", "b\n"), ("Content-Length", "1")];
+        let headers = headers.map(|(name, value)| json!({"name": name, "value": value}));
+        let section = json!({"web": [{"path": "/", "timeout": 5000, "httpHeaders": headers}]});
+        let mut ignored = Vec::new();
+        let checks = parse(&section, &mut ignored);
+        assert_eq!(checks["web"], HttpCheck { path: "/".into(), ..HttpCheck::default() });
+        assert_eq!(ignored.len(), 4);
+    }
 
     #[test]
     fn the_first_http_check_is_used_and_the_rest_is_reported() {

@@ -294,7 +294,8 @@ impl Checker {
             path: self.check.path.clone(),
             expect_status: self.check.expect_status,
             expect_text: self.check.expect_text.clone(),
-            headers: request::headers(&self.check, &self.addr, self.style),
+            // The router never connects to a job with TLS.
+            headers: request::headers(&self.check, &self.addr, Style::Plain),
             timeout: self.check.timeout,
         }
     }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use controller_api::{App, BuildSettings, Release, Strategy};
+use controller_api::{App, BuildSettings, HealthCheck, Release, Strategy};
 
 use super::declarations;
 
@@ -40,6 +40,9 @@ pub(super) fn apply(file: &BuildSettings, release: &mut Release, app: &App) -> A
     }
     for (name, process) in &mut release.processes {
         let (old, new) = (before.checks.get(name), file.checks.get(name));
+        // The file is probably unchanged, so a command's change stays.
+        let is_kept = old != process.check() && new.map(as_recorded_before_0_5).as_ref() == old;
+        let old = if is_kept { new } else { old };
         let what = format!("health check of {name}");
         let check = applied.decide(&what, old, new, process.check());
         match check.map_or(Ok(()), |check| process.set_check(check)) {
@@ -111,6 +114,12 @@ impl Applied {
     }
 }
 
+/// Without the keys of `app.json` that earlier versions ignored.
+fn as_recorded_before_0_5(check: &HealthCheck) -> HealthCheck {
+    let HealthCheck { timeout, headers, startup_only, .. } = HealthCheck::default();
+    HealthCheck { timeout, headers, startup_only, ..check.clone() }
+}
+
 fn seconds(count: u32) -> Duration {
     Duration::from_secs(count.into())
 }
@@ -164,6 +173,19 @@ mod tests {
         assert_eq!(state(&without_file), ("", 5));
         push(&FILE.replace("90", "60"), &mut release, Strategy::InBatches);
         assert_eq!(state(&release), ("/up", 60));
+    }
+
+    #[test]
+    fn keys_that_older_versions_ignored_undo_no_command() {
+        let file = FILE.replace(r#""/up""#, r#""/up", "startup_only": true"#);
+        let mut release = release();
+        push(FILE, &mut release, Strategy::OneByOne);
+        let mut unset = release.clone();
+        push(&file, &mut release, Strategy::OneByOne);
+        assert!(release.processes["web"].check().unwrap().startup_only);
+        unset.processes.get_mut("web").unwrap().set_check(None).unwrap();
+        assert_eq!(push(&file, &mut unset, Strategy::OneByOne).notes.len(), 1);
+        assert_eq!(state(&unset), ("", 90));
     }
 
     #[test]
