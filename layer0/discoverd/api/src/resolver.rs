@@ -8,6 +8,9 @@ use kit_http::{Resolve, Resolved};
 
 use crate::{Client, DiscoverdError, Instance};
 
+/// The metadata key of an instance whose health check times out.
+const CHECK_TIMES_OUT: &str = "FLYNN_CHECK_TIMES_OUT";
+
 /// Resolves `<service>.discoverd`, `leader.<service>.discoverd` and `<id>.<service>._i.discoverd`.
 #[derive(Clone, Debug)]
 pub struct DiscoverdResolver {
@@ -29,7 +32,7 @@ impl DiscoverdResolver {
 
     async fn find(&self, wanted: DiscoverdName<'_>) -> Result<Vec<Instance>, DiscoverdError> {
         match wanted {
-            DiscoverdName::All(service) => self.client.instances(service).await,
+            DiscoverdName::All(service) => self.client.instances(service).await.map(preferred),
             DiscoverdName::Leader(service) => {
                 Ok(self.client.leader(service).await?.into_iter().collect())
             }
@@ -64,6 +67,15 @@ impl Resolve for DiscoverdResolver {
     }
 }
 
+/// As in DNS, instances whose checks time out are used only if there are no others.
+fn preferred(mut instances: Vec<Instance>) -> Vec<Instance> {
+    let passes = |instance: &Instance| !instance.meta.contains_key(CHECK_TIMES_OUT);
+    if instances.iter().any(passes) {
+        instances.retain(passes);
+    }
+    instances
+}
+
 fn parse(host: &str) -> Option<DiscoverdName<'_>> {
     let labels: Vec<_> = host.strip_suffix(".discoverd")?.split('.').collect();
     match *labels.as_slice() {
@@ -77,6 +89,15 @@ fn parse(host: &str) -> Option<DiscoverdName<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_instance_whose_check_times_out_is_the_last_resort() {
+        let [passing, mut busy] = ["10.0.0.1:80", "10.0.0.2:80"].map(|at| Instance::new("tcp", at));
+        busy.meta.insert(CHECK_TIMES_OUT.to_owned(), "true".to_owned());
+        assert_eq!(preferred(vec![busy.clone()]).len(), 1);
+        let found = preferred(vec![busy, passing]);
+        assert_eq!(Vec::from_iter(found.into_iter().map(|it| it.addr)), ["10.0.0.1:80"]);
+    }
 
     #[test]
     fn names_below_discoverd_are_understood_and_others_left_alone() {
