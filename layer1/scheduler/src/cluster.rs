@@ -72,6 +72,14 @@ pub(crate) struct HostReport {
     pub(crate) jobs: Vec<ActiveJob>,
 }
 
+/// The requests of jobs, over all routers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Traffic {
+    pub(crate) jobs: BTreeMap<JobId, Activity>,
+    /// A router did not respond, so any job may have more requests.
+    pub(crate) is_incomplete: bool,
+}
+
 /// The result of a look-up of one formation.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Lookup {
@@ -156,7 +164,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         service: &str,
     ) -> impl Future<Output = Result<BTreeSet<JobId>, Unavailable>> + Send;
     /// The requests of jobs, according to the routers that respond.
-    fn activity(&self) -> impl Future<Output = BTreeMap<JobId, Activity>> + Send;
+    fn traffic(&self) -> impl Future<Output = Traffic> + Send;
     /// Sends a host a job to start. It is no error if the host has the job already.
     fn add(
         &self,

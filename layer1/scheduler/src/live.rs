@@ -14,10 +14,10 @@ use kit_ids::{AppId, HostId, JobId, VolumeId};
 use kit_tasks::Tasks;
 use kit_units::{Bytes, Millicpu};
 use parking_lot::Mutex;
-use placement::{Activity, FormationKey, Reservation};
+use placement::{FormationKey, Reservation};
 
 use crate::cluster::{
-    Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, SavedHost, SavedOrder,
+    Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, SavedHost, SavedOrder, Traffic,
     Unavailable, VolumeCreation,
 };
 use crate::routers::Routers;
@@ -247,8 +247,8 @@ impl Cluster for Live {
         }
     }
 
-    async fn activity(&self) -> BTreeMap<JobId, Activity> {
-        self.routers.activity().await
+    async fn traffic(&self) -> Traffic {
+        self.routers.traffic().await
     }
 
     async fn add(&self, host: &HostInfo, job: &host_api::Job) -> Result<(), NotAdded> {

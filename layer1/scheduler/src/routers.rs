@@ -12,6 +12,8 @@ use placement::Activity;
 use router_api::{Backend, Event, JobLoad};
 use tokio::sync::watch;
 
+use crate::cluster::Traffic;
+
 /// The service in which every router registers its API.
 const SERVICE: &str = "router-api";
 const EVENTS: &str = "/events?types=backend-up,backend-down,backend-drained";
@@ -49,10 +51,11 @@ impl Routers {
     }
 
     /// The requests of jobs, without those of routers that do not respond or are older than 0.5.0.
-    pub(crate) async fn activity(&self) -> BTreeMap<JobId, Activity> {
+    pub(crate) async fn traffic(&self) -> Traffic {
         let addrs: Vec<String> = self.busy.borrow().keys().cloned().collect();
         let loads = futures_util::future::join_all(addrs.into_iter().map(read_load)).await;
-        add_up(loads.into_iter().flatten())
+        let is_incomplete = loads.contains(&None);
+        Traffic { jobs: add_up(loads.into_iter().flatten().flatten()), is_incomplete }
     }
 
     async fn follow_all(&self, discoverd: &discoverd_api::Client, node: &Tasks) {
@@ -72,6 +75,7 @@ impl Routers {
             });
             for addr in there {
                 followed.entry(addr.clone()).or_insert_with(|| {
+                    self.busy.send_modify(|busy| drop(busy.insert(addr.clone(), BTreeSet::new())));
                     let (tasks, all) = (node.child("router"), self.clone());
                     tasks.spawn_until_stop("events", async move { all.follow_one(&addr).await });
                     tasks
@@ -88,7 +92,11 @@ impl Routers {
                 tracing::debug!(router = addr, %error, "cannot watch the router, retrying");
             }
             // The router lists its backends again when it is back; until then it delays no stop.
-            self.forget(addr);
+            self.busy.send_modify(|busy| {
+                if let Some(backends) = busy.get_mut(addr) {
+                    backends.clear();
+                }
+            });
             tokio::time::sleep(pause.next_delay()).await;
         }
     }
@@ -101,7 +109,6 @@ impl Routers {
         let client = kit_http::Client::new(&format!("http://{addr}"))?;
         let mut events = client.events(EVENTS, None).await?;
         pause.reset();
-        self.busy.send_modify(|busy| drop(busy.insert(addr.to_owned(), BTreeSet::new())));
         while let Some(Ok(event)) = events.next_json::<Event>().await {
             self.note(addr, event);
         }
@@ -125,16 +132,20 @@ impl Routers {
     }
 }
 
-async fn read_load(addr: String) -> Vec<JobLoad> {
+/// `None` if the router does not respond.
+async fn read_load(addr: String) -> Option<Vec<JobLoad>> {
     let client = kit_http::Client::builder(&format!("http://{addr}"));
     let loads = match client.request_timeout(LOAD_TIMEOUT).build() {
         Ok(client) => client.get_json("/load").await,
         Err(error) => Err(error),
     };
-    loads.unwrap_or_else(|error| {
-        tracing::debug!(router = %addr, %error, "cannot read the load of jobs");
-        Vec::new()
-    })
+    match loads {
+        Ok(loads) => Some(loads),
+        Err(error) => {
+            tracing::debug!(router = %addr, %error, "cannot read the load of jobs");
+            error.is_not_found().then(Vec::new)
+        }
+    }
 }
 
 fn add_up(loads: impl IntoIterator<Item = JobLoad>) -> BTreeMap<JobId, Activity> {

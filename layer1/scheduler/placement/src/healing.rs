@@ -76,6 +76,8 @@ struct Observed {
     first_seen: Mono,
     /// It is not restarted before this time, because it had requests.
     spared_until: Mono,
+    /// Its last known response, which a router that stops responding no longer reports.
+    responded: Mono,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +104,8 @@ impl Healer {
             let since = unchanged.map_or(now, |known| known.since);
             let first_seen = known.map_or(now, |known| known.first_seen);
             let spared_until = unchanged.map_or(Mono::ZERO, |known| known.spared_until);
-            observed.insert(id, Observed { health, since, first_seen, spared_until });
+            let responded = known.map_or(Mono::ZERO, |known| known.responded);
+            observed.insert(id, Observed { health, since, first_seen, spared_until, responded });
         }
         (self.jobs, self.observed_at) = (observed, now);
         let is_healthy =
@@ -151,7 +154,9 @@ impl Healer {
         now: Mono,
     ) -> Option<Mono> {
         let job = self.jobs.get_mut(id)?;
-        let hung_for = now.since(job.since).min(activity.response_age.unwrap_or(Duration::MAX));
+        let known = job.since.max(job.responded);
+        let hung_for = now.since(known).min(activity.response_age.unwrap_or(Duration::MAX));
+        job.responded = known + (now.since(known) - hung_for);
         let factor = if activity.open > 0 { OPEN_REQUESTS_FACTOR } else { 1 };
         let left = (restart_after * factor).saturating_sub(hung_for);
         // The open requests may be cancelled before then.

@@ -11,7 +11,7 @@ use placement::{FormationKey, HealingRule, Health, ProcessName};
 
 use super::Scheduler;
 use crate::cache::Cache;
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, Traffic};
 use crate::records;
 use crate::view::View;
 
@@ -24,10 +24,13 @@ impl<C: Cluster> Scheduler<C> {
         let (due, later): (Vec<_>, Vec<_>) =
             plan(&mut self.cache, view, now).into_iter().partition(|restart| restart.at <= now);
         self.cache.next_restart = later.iter().map(|restart| restart.at).min();
-        let activity = if due.is_empty() { BTreeMap::new() } else { self.cluster.activity().await };
+        let traffic =
+            if due.is_empty() { Traffic::default() } else { self.cluster.traffic().await };
         for Restart { process, job: id, reason, restart_after, .. } in due {
             let healer = self.cache.healers.entry(process.clone()).or_default();
-            let requests = activity.get(&id).copied().unwrap_or_default();
+            let mut requests = traffic.jobs.get(&id).copied().unwrap_or_default();
+            // An overloaded router may have requests. One that is down delays the restart only for a limited time.
+            requests.open = requests.open.max(traffic.is_incomplete.into());
             if let Some(at) = healer.postpone_if_busy(&id, requests, restart_after, now) {
                 tracing::info!(job = %id, open = requests.open, "not restarting a busy job");
                 self.cache.next_restart = self.cache.next_restart.into_iter().chain([at]).min();

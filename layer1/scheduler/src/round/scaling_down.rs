@@ -31,7 +31,7 @@ pub(super) fn chooses_jobs(plan: &Plan, snapshot: &Snapshot) -> bool {
 impl<C: Cluster> Scheduler<C> {
     /// The open requests of the jobs that pass their health checks. A job that hangs would look busy.
     pub(super) async fn read_load(&self) -> BTreeMap<JobId, u64> {
-        let activity = self.cluster.activity().await;
+        let activity = self.cluster.traffic().await.jobs;
         let jobs = self.cache.hosts.values().flat_map(|host| &host.report.jobs);
         let healthy = jobs.filter(|active| active.error.is_none()).map(|active| &active.job.id);
         healthy.map(|id| (id.clone(), activity.get(id).map_or(0, |it| it.open))).collect()

@@ -1,7 +1,7 @@
 //! The simulated cluster as schedulers see it. Each scheduler has a handle of its own, which can pause it in
 //! the middle of a round.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use tokio::sync::watch;
 
 use super::world::{AppState, CallOutcome, RELEASES, World};
 use crate::cluster::{
-    Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, Unavailable, VolumeCreation,
+    Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, Traffic, Unavailable,
+    VolumeCreation,
 };
 use crate::live;
 use crate::round::Scheduler;
@@ -336,8 +337,8 @@ impl Cluster for Simulated {
         });
         added.await.unwrap_or_else(|away| Err(NotAdded::Unavailable(away)))
     }
-    async fn activity(&self) -> BTreeMap<JobId, placement::Activity> {
-        self.world().activity.clone()
+    async fn traffic(&self) -> Traffic {
+        self.world().traffic.clone()
     }
     async fn stop(&self, host: &HostInfo, job: &JobId, drain: Duration) -> Result<(), Unavailable> {
         self.world().drains.insert(job.clone(), drain);

@@ -121,8 +121,10 @@ async fn only_the_failing_job_without_responses_is_restarted() {
     let mut busy = fail_all(&mut cluster.world());
     let hung = busy.pop_last().expect("a job");
     let activity = Activity { open: 8, response_age: Some(Duration::from_secs(1)) };
-    cluster.world().activity = busy.into_iter().map(|id| (id, activity)).collect();
+    cluster.world().traffic.jobs = busy.into_iter().map(|id| (id, activity)).collect();
     cluster.run(&mut scheduler, 200).await;
+    cluster.world().traffic = crate::cluster::Traffic { jobs: [].into(), is_incomplete: true };
+    cluster.run(&mut scheduler, 6).await;
     assert_eq!(Vec::from_iter(cluster.world().drains.keys().cloned()), [hung]);
 }
 
@@ -133,7 +135,7 @@ async fn scaling_down_removes_the_least_busy_job_and_waits_for_its_requests() {
         let ids = Vec::from_iter(running(&mut cluster.world()).map(|it| it.job.id.clone()));
         for (index, id) in ids.iter().enumerate() {
             let open = if index == least_busy { 1 } else { 2 };
-            cluster.world().activity.insert(id.clone(), Activity { open, response_age: None });
+            cluster.world().traffic.jobs.insert(id.clone(), Activity { open, response_age: None });
         }
         cluster.world().wanted = 2;
         cluster.round(&mut scheduler).await;

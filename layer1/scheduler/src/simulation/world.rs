@@ -146,7 +146,7 @@ pub(super) struct World {
     /// Hosts that are real HTTP servers.
     pub(super) served: BTreeMap<HostId, HostClient>,
     /// What the routers report.
-    pub(super) activity: BTreeMap<JobId, placement::Activity>,
+    pub(super) traffic: crate::cluster::Traffic,
     /// The latest time that each stopped job got for its open requests.
     pub(super) drains: BTreeMap<JobId, std::time::Duration>,
     pub(super) latest_token: u64,
@@ -178,7 +178,7 @@ impl World {
         Self {
             wanted,
             successors: 0,
-            activity: BTreeMap::new(),
+            traffic: crate::cluster::Traffic::default(),
             drains: BTreeMap::new(),
             restart_step: None,
             edit_formation: |_| {},
