@@ -47,7 +47,7 @@ pub struct Image {
 #[derive(Debug)]
 enum Source {
     Archive(Archive),
-    Registry(Registry),
+    Registry(Box<Registry>),
 }
 
 impl Image {
@@ -72,7 +72,7 @@ impl Image {
         let mut registry = Registry::from_reference(&parsed, environment)?;
         let (document, manifest) = registry.manifest(&parsed.manifest_name(), platform).await?;
         let config = registry.document(&manifest.config.digest).await?;
-        let source = Source::Registry(registry);
+        let source = Source::Registry(Box::new(registry));
         Ok((Self::new(document, manifest, config, platform, source)?, parsed.registry))
     }
 
