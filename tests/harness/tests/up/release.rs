@@ -130,6 +130,7 @@ fn parts_are_built_with_the_public_key_and_signed_later() {
     succeeded(release("--key public.asc --only clients"));
     succeeded(release("--key public.asc --only amd64"));
     assert_refused(&release("--key other.asc"), "another commit, version, address or key");
+    assert_refused(&release("--key key.asc --quick"), "other options for tests");
     publisher.ok("chmod -R a-x+X parts");
     succeeded(release("--key key.asc"));
     assert_eq!(publisher.ok("site/1.0.0/flynn_1.0.0_darwin_arm64"), "darwin arm64\n");
