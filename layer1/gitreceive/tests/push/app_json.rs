@@ -147,7 +147,7 @@ async fn files_limits_and_volumes_come_from_the_repository() {
     for (entry, want) in [
         (outside.as_str(), "is not a regular file in the repository"),
         (r#""files": {"/proc/a": {"source": "app.conf"}}"#, "the platform provides /proc"),
-        (r#""volumes": {"web:/data": {"sise": "1GB"}}"#, "line 1: unknown field `sise`"),
+        (r#""volumes": {"web:/data": {"sise": "1GB"}}"#, "line 1: volumes: unknown field `sise`"),
         (r#""routes": [{"type": "tcp"}]"#, "routes[0]: a tcp route needs a port"),
         (
             r#""formation": {"web": {"limits": {"ram": 1}}}"#,
