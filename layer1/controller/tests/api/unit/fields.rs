@@ -97,9 +97,9 @@ fn every_field_of_a_release_is_classified() {
         &json!({
             "type": "https", "interval": 1, "threshold": 1, "kill_down": true, "start_timeout": 1, "path": "/up?a=1",
             "host": "example.com:443", "match": "ok", "status": 204, "command": ["true"], "timeout": 1,
-            "standalone": true, "start_interval": 1,
+            "standalone": true, "start_interval": 1, "headers": {"A": "b"}, "startup_only": true,
         }),
-        &json!({"path": "http://example.com/", "host": "example.com/up"}),
+        &json!({"path": "http://example.com/", "host": "example.com/up", "headers": {"A": "\n"}, "default_host": "a"}),
         |check| is_service_refused(Service { check: Some(check), ..Service::default() }),
     );
 }
