@@ -85,13 +85,14 @@ make_disks() {
   rm -r "$files"
 }
 
-# One CPU: with several, emulated kernels can crash while they patch their own code. Usage: run_guest TIMEOUT_SECONDS
+# One CPU: with several, emulated kernels can crash while they patch their own code. With -icount, the guest's clock counts
+# instructions, as a CPU of 1 GHz would. On real time, periodic work alone takes half of the emulated CPU, and requests time out.
+# Usage: run_guest TIMEOUT_SECONDS
 run_guest() {
   # The kernel reports 1,831 MiB of this, as on AWS's t4g.small.
   local qemu=(qemu-system-x86_64 -m 1903) console=ttyS0
-  # With -icount, the guest's clock counts instructions. On real time, its requests exceed their timeouts.
-  [ "$architecture" = amd64 ] || qemu=(qemu-system-aarch64 -m 4096 -machine virt -cpu cortex-a72 -icount shift=0) console=ttyAMA0
-  timeout "$1" "${qemu[@]}" -accel tcg -display none -monitor none -serial stdio \
+  [ "$architecture" = amd64 ] || qemu=(qemu-system-aarch64 -m 4096 -machine virt -cpu cortex-a72) console=ttyAMA0
+  timeout "$1" "${qemu[@]}" -accel tcg -icount shift=0 -display none -monitor none -serial stdio \
     -nic user,model=virtio-net-pci,restrict=on \
     -drive "file=$work/disk,if=virtio,format=raw,cache=unsafe" -drive "file=$work/data,if=virtio,format=raw,cache=unsafe" \
     -kernel "$root"/boot/vmlinuz-* -initrd "$root"/boot/initrd.img-* \
