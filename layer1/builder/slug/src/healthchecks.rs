@@ -19,7 +19,7 @@ pub struct HttpCheck {
     pub host: String,
     /// Text that the response must contain.
     pub content: String,
-    /// The other headers.
+    /// The headers other than Host.
     pub headers: BTreeMap<String, String>,
     /// In seconds; 0 for the default.
     pub timeout: u64,
