@@ -118,7 +118,8 @@ fn nothing_runs(target: &str) -> Error {
 
 /// The warning for a process type whose only job must stop before its replacement starts.
 fn outage(app: &App, release: &Release, name: &str, running: &[Job]) -> Option<String> {
-    let volume = release.processes.get(name)?.persistent_volumes().next();
+    let process = release.processes.get(name)?;
+    let volume = process.persistent_volumes().next();
     let reason = match (volume, app.strategy) {
         (Some(path), _) if release.shared_volumes().any(|(kind, _)| kind == name) => {
             format!("it has a volume at {path}, so the old job stops first")
@@ -130,5 +131,9 @@ fn outage(app: &App, release: &Release, name: &str, running: &[Job]) -> Option<S
         (None, _) => return None,
     };
     let is_alone = running.iter().filter(|job| job.process_type == name).count() == 1;
-    is_alone.then(|| format!("{name} is unavailable until its new job is up, because {reason}"))
+    let effect = match !app.is_system() && process.services().next().is_some() {
+        true => format!("the router holds requests for {name}"),
+        false => format!("{name} is unavailable"),
+    };
+    is_alone.then(|| format!("{effect} until its new job is up, because {reason}"))
 }
