@@ -83,7 +83,9 @@ pub(crate) fn choose_directory(build: &Build<'_>) -> Result<(), BuildError> {
 
 /// Empty for the repository's root.
 fn project_path(layout: &Layout) -> String {
-    layout.variable(PROJECT_PATH).unwrap_or_default().trim().trim_matches('/').to_owned()
+    let stated = layout.variable(PROJECT_PATH).unwrap_or_default();
+    let parts = stated.trim().split('/').filter(|part| !part.is_empty() && *part != ".");
+    Vec::from_iter(parts).join("/")
 }
 
 /// Replaces the source with one of its subdirectories. The rest moves to `$TMPDIR/repository`, where buildpacks find

@@ -20,7 +20,7 @@ async fn project_path_is_suggested_and_applied() {
     }
     let variable = format!("{ENV_DIR}/PROJECT_PATH");
     let with = |directory| [&source[..], &[(variable.as_str(), directory)]].concat();
-    let done = fixture.build(&with("/backend/\n")).await.ok();
+    let done = fixture.build(&with("/./backend/\n")).await.ok();
     assert!(
         done.out.contains("-----> Building the directory backend (PROJECT_PATH)\n"),
         "{}",
@@ -29,10 +29,11 @@ async fn project_path_is_suggested_and_applied() {
     let slug = fixture.newest_slug();
     assert!(slug.contains_key("app/package.json"), "{:?}", slug.keys());
     assert!(!slug.contains_key("app/README.md"));
-    for bad in ["other", "../..", "README.md", "."] {
+    for bad in ["other", "../..", "README.md", "./.."] {
         let (text, _) = fixture.build(&with(bad)).await.failure();
         assert!(text.contains("is not a directory in the repository"), "{bad}: {text}");
     }
+    assert!(fixture.build(&with("./")).await.failure().0.contains("no buildpack recognizes"));
     assert!(fixture.build(&[]).await.failure().0.contains("the repository is empty"));
     fixture.stop().await;
 }
