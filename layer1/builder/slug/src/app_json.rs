@@ -100,25 +100,6 @@ impl Addon {
     }
 }
 
-/// The valid add-ons, and the positions of the others. Those do not fail the push of an app that needs none of them.
-fn addons(list: &Value) -> (Vec<Addon>, Vec<String>) {
-    let (mut valid, mut ignored) = (Vec::new(), Vec::new());
-    if !list.is_null() && !list.is_array() {
-        ignored.push("addons".to_owned());
-    }
-    for (index, entry) in list.as_array().into_iter().flatten().enumerate() {
-        if index == MAX_ADDONS {
-            ignored.push(format!("addons after the first {MAX_ADDONS}"));
-            break;
-        }
-        match Addon::parse(entry) {
-            Some(addon) => valid.push(addon),
-            None => ignored.push(format!("addons[{index}]")),
-        }
-    }
-    (valid, ignored)
-}
-
 /// Where a variable's value comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Variable {
@@ -169,9 +150,7 @@ impl AppJson {
         app.read_scripts(text, keys.take("scripts"))?;
         app.read_buildpacks(keys.take("buildpacks"));
         app.stack = app.lenient("stack", keys.take("stack"), "a string");
-        let (addons, ignored) = addons(&keys.parse("addons")?);
-        app.addons = addons;
-        app.ignored.extend(ignored);
+        app.read_addons(keys.take("addons"));
         app.read_formation(text, keys.take("formation"))?;
         app.checks = healthchecks::parse(&keys.parse("healthchecks")?, &mut app.ignored);
         app.cron = cron::parse(keys.parse("cron")?, &mut app.ignored);
@@ -203,7 +182,7 @@ impl AppJson {
     }
 
     fn read_env(&mut self, section: Option<&RawValue>) {
-        let expected = "a string, or an object with value, \"generator\": \"secret\" or required";
+        let expected = "a string, or an object with \"value\": TEXT, \"required\": BOOLEAN or \"generator\": \"secret\"";
         for (name, value) in self.members("env", section) {
             let variable =
                 self.lenient::<RawVariable>(&format!("env.{name}"), Some(value), expected);
@@ -222,6 +201,21 @@ impl AppJson {
         self.postdeploy = self.lenient("scripts.postdeploy", script, expected).and_then(command);
         self.ignored.extend(scripts.keys().map(|name| format!("scripts.{name}")));
         Ok(())
+    }
+
+    fn read_addons(&mut self, section: Option<&RawValue>) {
+        let list = self.lenient::<Vec<Value>>("addons", section, "a list").unwrap_or_default();
+        for (index, entry) in list.iter().take(MAX_ADDONS).enumerate() {
+            let expected = "expected a name, or an object with plan and a variable's name in as";
+            match Addon::parse(entry) {
+                Some(addon) => self.addons.push(addon),
+                None => self.invalid.push((format!("addons[{index}]"), expected.to_owned())),
+            }
+        }
+        if list.len() > MAX_ADDONS {
+            self.invalid
+                .push(("addons".to_owned(), format!("only the first {MAX_ADDONS} are used")));
+        }
     }
 
     fn read_buildpacks(&mut self, section: Option<&RawValue>) {
@@ -446,7 +440,8 @@ mod tests {
         assert_eq!(app.formation, BTreeMap::from([("web".to_owned(), 2)]));
         assert_eq!(app.postdeploy.as_deref(), Some("rake db:seed"));
         assert_eq!(app.buildpacks, ["heroku/nodejs", "https://git.example/own.git"]);
-        assert_eq!(app.ignored, ["scripts.test", "addons[2]"]);
+        assert_eq!(app.ignored, ["scripts.test"]);
+        assert_eq!(Vec::from_iter(app.invalid.iter().map(|(key, _)| key)), ["addons[2]"]);
         let addons: Vec<_> = app.addons.iter().map(|it| (&*it.name, it.alias.as_deref())).collect();
         assert_eq!(addons, [("heroku-postgresql", None), ("heroku-redis", Some("CACHE"))]);
         assert_eq!(app.stack.as_deref(), Some("heroku-24"));
@@ -473,6 +468,7 @@ mod tests {
             ("{\n  \"env\": {},\n}", "the whole file"),
             ("[]", "the whole file"),
             (r#"{"env": []}"#, "env"),
+            (r#"{"addons": "heroku-postgresql"}"#, "addons"),
             (r#"{"env": {"A": {"generator": "uuid"}}}"#, "env.A"),
             (r#"{"formation": [{"process": "web", "quantity": 1}]}"#, "formation"),
             (r#"{"formation": {"web": 1}}"#, "formation.web"),

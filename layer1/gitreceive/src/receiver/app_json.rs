@@ -186,9 +186,9 @@ mod tests {
 
     #[test]
     fn what_has_no_effect_is_named() {
-        let file = AppJson::parse(r#"{"addons": [7], "image": "x"}"#).unwrap();
+        let file = AppJson::parse(r#"{"scripts": {"test": "t"}, "image": "x"}"#).unwrap();
         let lines = apply(&file, &mut order(), None, "demo");
-        let want = "       Ignoring unsupported keys in app.json: image, addons[0]";
+        let want = "       Ignoring unsupported keys in app.json: image, scripts.test";
         assert_eq!(lines, [want]);
     }
 }
