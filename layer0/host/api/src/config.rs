@@ -226,9 +226,9 @@ pub struct HealthCheck {
     /// For the types `http` and `https`: after the first success, the port only has to accept connections.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub startup_only: bool,
-    /// The Host header to try first if `host` is empty. The controller sets it for schedulers, from the app's routes.
+    /// The Host headers to try if `host` is empty. The controller sets them for schedulers, from the app's routes.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
-    pub default_host: String,
+    pub default_hosts: Vec<String>,
 }
 
 impl HealthCheck {

@@ -414,7 +414,7 @@ fn health_check(wire: &host_api::HealthCheck) -> Result<HealthCheck, InvalidJob>
     check.start_interval = Some(wire.start_interval.duration()).filter(|time| !time.is_zero());
     check.kill_down = wire.kill_down;
     check.host.clone_from(&wire.host);
-    check.default_host.clone_from(&wire.default_host);
+    check.default_hosts.clone_from(&wire.default_hosts);
     check.headers.clone_from(&wire.headers);
     check.startup_only = wire.startup_only;
     check.expect_text.clone_from(&wire.expect_text);

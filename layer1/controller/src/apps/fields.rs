@@ -185,15 +185,15 @@ pub fn check_port(process: &str, port: &Port) -> Result<()> {
         start_interval: _,
         headers: _,
         startup_only: _,
-        default_host,
+        default_hosts,
     } = check;
     let is_token = |text: &str| text.bytes().all(|byte| byte.is_ascii_graphic());
     let problem = if !is_token(path) || !(path.is_empty() || path.starts_with('/')) {
         format!("path {path:?}: expected a URL path without spaces, for example /up")
     } else if !is_token(host) || host.contains(['/', '@']) {
         format!("host {host:?}: expected a host name, for example shop.example.com")
-    } else if !default_host.is_empty() {
-        "default_host: only the controller sets it, use host instead".to_owned()
+    } else if !default_hosts.is_empty() {
+        "default_hosts: only the controller sets it, use host instead".to_owned()
     } else if let Err(error) = check.validate_headers() {
         format!("list of headers: {error}")
     } else {

@@ -60,12 +60,12 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
     all(db, &query, &[&parent(app)], from_row).await
 }
 
-/// Each of these services that has an HTTP route, with the domain of its newest one.
+/// The services and domains of the HTTP routes to these services, oldest first.
 pub(crate) async fn domains_of(db: &impl Db, services: &[String]) -> Result<Vec<(String, String)>> {
-    let query = "SELECT DISTINCT ON (service) service, domain FROM routes \
+    let query = "SELECT service, domain FROM routes \
          WHERE deleted_at IS NULL AND type = 'http' AND service = ANY($1) \
          AND COALESCE(redirect_to, '') = '' AND domain NOT LIKE '*%' \
-         ORDER BY service, created_at DESC";
+         GROUP BY service, domain ORDER BY min(created_at), domain";
     all(db, query, &[&services], |row| Ok((row.try_get("service")?, row.try_get("domain")?))).await
 }
 

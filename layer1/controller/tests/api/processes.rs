@@ -275,7 +275,7 @@ async fn settings_are_validated_and_deployed() {
 }
 
 #[tokio::test]
-async fn only_schedulers_get_the_newest_domain_as_the_default_host_of_a_check() {
+async fn only_schedulers_get_the_domains_as_the_default_hosts_of_a_check() {
     let keys = kit_auth::Keys::parse("component");
     let cluster = fixture::TestCluster::start_with(|config| config.component_keys = keys).await;
     let service = json!({"name": "shop-web", "check": {"type": "http", "path": "/up"}});
@@ -288,6 +288,7 @@ async fn only_schedulers_get_the_newest_domain_as_the_default_host_of_a_check() 
     let scheduler = fixture::server::client(&cluster.running, "component");
     let formations = controller_api::Client::from_http(scheduler).resolved_formations().await;
     let release = formations.unwrap().remove(0).release.unwrap();
-    assert_eq!(release.processes["web"].check().unwrap().default_host, "shop.example.com");
+    let hosts = release.processes["web"].check().unwrap().default_hosts.join(" ");
+    assert!(hosts.ends_with("old.example.com shop.example.com"), "{hosts}");
     assert!(!cluster.release("shop").await.to_string().contains("default_host"));
 }

@@ -349,9 +349,9 @@ pub struct HealthCheck {
     /// After the first success, a connection is enough.
     #[serde(default)]
     pub startup_only: bool,
-    /// The app's domain, for a request without `host`; may be empty.
+    /// The app's domains, for a request without `host`; may be empty.
     #[serde(default)]
-    pub default_host: String,
+    pub default_hosts: Vec<String>,
 }
 
 impl HealthCheck {
@@ -373,7 +373,7 @@ impl HealthCheck {
             start_interval: None,
             headers: BTreeMap::new(),
             startup_only: false,
-            default_host: String::new(),
+            default_hosts: Vec::new(),
         }
     }
 }

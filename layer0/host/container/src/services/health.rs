@@ -130,7 +130,7 @@ impl Checker {
             check: check.clone(),
             next: now,
             began: now,
-            style: Style::Routed,
+            style: Style::FIRST,
             plain_passed: false,
             running: None,
             answer: None,
@@ -212,11 +212,11 @@ impl Checker {
         let is_starting = self.monitor.status.is_none();
         if is_starting && self.style == Style::Plain && failure.is_none() && !self.plain_passed {
             // The routed request may only have come too early.
-            (self.style, self.plain_passed, self.next) = (Style::Routed, true, now);
+            (self.style, self.plain_passed, self.next) = (Style::FIRST, true, now);
             return None;
         }
         if is_starting && failure == Some(Failure::Refused) {
-            self.style = Style::Routed;
+            self.style = Style::FIRST;
         }
         let change = self.monitor.result(failure.as_ref());
         let is_known = self
@@ -227,12 +227,12 @@ impl Checker {
         let is_rejected = self.check.kind == CheckKind::Http
             && is_starting
             && matches!(failure, Some(Failure::Status(_) | Failure::Text | Failure::Other));
-        // While both styles are rejected, the reported reason is that of the routed request.
-        if !(is_known || (is_rejected && self.style == Style::Plain)) {
+        // While all styles are rejected, the reported reason is that of the first.
+        if !(is_known || (is_rejected && self.style != Style::FIRST)) {
             self.failure = failure;
         }
         if is_rejected {
-            self.style = if self.style == Style::Routed { Style::Plain } else { Style::Routed };
+            self.style = self.style.next(&self.check);
         }
         let is_request = matches!(self.check.kind, CheckKind::Http | CheckKind::Https);
         if change == Some(Health::Up) && self.check.startup_only && is_request {
@@ -401,9 +401,9 @@ mod tests {
         let (now, check) = (Instant::now(), HealthCheck::new(CheckKind::Http));
         let mut checker = Checker::new(0, "127.0.0.1:1", &check, now);
         for (failure, next) in [
-            (Failure::Refused, Style::Routed),
+            (Failure::Refused, Style::FIRST),
             (Failure::Status(400), Style::Plain),
-            (Failure::Status(503), Style::Routed),
+            (Failure::Status(503), Style::FIRST),
         ] {
             checker.take_result(Some(failure), now);
             assert_eq!(checker.style, next);
@@ -411,7 +411,7 @@ mod tests {
         assert_eq!(checker.failure(), Some(&Failure::Status(400)));
         for (failure, next, change) in [
             (Some(Failure::Status(400)), Style::Plain, None),
-            (None, Style::Routed, None),
+            (None, Style::FIRST, None),
             (Some(Failure::Status(400)), Style::Plain, None),
             (None, Style::Plain, Some(Health::Up)),
             (Some(Failure::Status(503)), Style::Plain, None),

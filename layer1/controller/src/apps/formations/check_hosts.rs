@@ -1,4 +1,4 @@
-//! Tells schedulers the domain with which a job's HTTP health check is sent, as a visitor's request would be.
+//! Tells schedulers the domains with which a job's HTTP health check is sent, as a visitor's request would be.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,10 @@ use crate::error::Result;
 use crate::state::Controller;
 use crate::store;
 
-/// Sets `default_host` of the checks that have no host. The caller must hold no database connection.
+/// A starting job is checked with one after the other. The oldest are used, so that a new route displaces none.
+const MAX_HOSTS: usize = 16;
+
+/// Sets `default_hosts` of the checks that have no host. The caller must hold no database connection.
 pub(super) async fn fill(
     controller: &Controller,
     formations: &mut [ExpandedFormation],
@@ -18,10 +21,14 @@ pub(super) async fn fill(
     if services.is_empty() {
         return Ok(());
     }
-    let domains = store::routes::domains_of(&controller.client().await?, &services).await?;
-    let domains = BTreeMap::from_iter(domains);
+    let routes = store::routes::domains_of(&controller.client().await?, &services).await?;
+    let mut domains = BTreeMap::<String, Vec<String>>::new();
+    for (service, domain) in routes {
+        domains.entry(service).or_default().push(domain);
+    }
     for (service, check) in checks {
-        check.default_host = domains.get(&service).cloned().unwrap_or_default();
+        check.default_hosts =
+            domains.get(&service).into_iter().flatten().take(MAX_HOSTS).cloned().collect();
     }
     Ok(())
 }
