@@ -262,9 +262,14 @@ impl View {
             records::process_of(formation, &records::process_type(&active.job))
         });
         let process = process.filter(|_| records::is_formation_job(&active.job));
+        // The services of a type that is scaled to zero are not read, but its host reports a failing check.
+        let name = records::process_type(&active.job);
+        let desired = self.desired.get(key).and_then(|formation| formation.processes.get(&name));
+        let fails = desired.is_none_or(|process| process.count == 0)
+            && active.status == host_api::JobStatus::Running
+            && active.error.is_some();
         process.into_iter().flat_map(records::services_of).all(|service| {
-            let known = self.answering.get(&service);
-            known.is_none_or(|jobs| jobs.contains(&active.job.id))
+            self.answering.get(&service).map_or(!fails, |jobs| jobs.contains(&active.job.id))
         })
     }
 

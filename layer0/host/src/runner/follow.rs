@@ -288,7 +288,14 @@ impl Follower<'_> {
         let checked = Event::Checked { problem: problem.clone() };
         match self.host.jobs.apply(self.job, checked).await {
             Ok(Change::ReasonChanged) => {
-                self.problem = problem.map(|problem| (Instant::now() + PROBLEM_LOG_DELAY, problem));
+                // A service whose check only times out stays registered.
+                let state = if services.iter().all(|service| service.up) {
+                    "is busy or hangs, and gets requests only if no other job is healthy"
+                } else {
+                    "is not up"
+                };
+                let line = problem.map(|problem| format!("the job {state}: {problem}"));
+                self.problem = line.map(|line| (Instant::now() + PROBLEM_LOG_DELAY, line));
             }
             Ok(_) => {}
             Err(error) => {
@@ -297,13 +304,13 @@ impl Follower<'_> {
         }
     }
 
-    fn log_problem(&mut self, problem: &str) {
+    fn log_problem(&mut self, line: &str) {
         self.problem = None;
         self.problems_logged += 1;
         if let Some(pump) =
             self.pump.as_mut().filter(|_| self.problems_logged <= MAX_LOGGED_PROBLEMS)
         {
-            pump.write_for_app(self.host, &format!("the job is not up: {problem}"));
+            pump.write_for_app(self.host, line);
         }
     }
 
