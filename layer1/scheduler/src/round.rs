@@ -111,6 +111,7 @@ impl<C: Cluster> Scheduler<C> {
         self.report_states(&mut view, now, wall).await;
         self.report_vanished(&mut view).await;
         let mut snapshot = view.snapshot(&self.cache, wall);
+        self.detach_finishing_jobs(&view, &mut snapshot);
         moves::wait_for_sealed(&view.volumes, &mut snapshot, now);
         self.read_databases(&view, &mut snapshot, now, wall).await;
         self.has_starting_jobs = snapshot.jobs.iter().any(|job| is_starting(job, wall));
@@ -129,6 +130,7 @@ impl<C: Cluster> Scheduler<C> {
         for stop in plan.stops() {
             self.stop(&view, stop).await;
         }
+        self.note_finishing_jobs(&view, &snapshot, &plan);
         self.stop_restarted_jobs(&view).await;
         self.restart_unhealthy_jobs(&mut view, now).await;
         self.resend_stops(&view).await;

@@ -37,8 +37,30 @@ impl<C: Cluster> Scheduler<C> {
         healthy.map(|id| (id.clone(), activity.get(id).map_or(0, |it| it.open))).collect()
     }
 
-    /// How long open requests may delay the stop of a job. It is decided again in each round, because a higher count
-    /// or a deployment waits for the job's exit.
+    /// Remembers the removed jobs that have requests. A job with a volume of its own is left out, because the next one
+    /// needs that volume.
+    pub(super) fn note_finishing_jobs(&mut self, view: &View, snapshot: &Snapshot, plan: &Plan) {
+        for id in plan.stops().map(|stop| &stop.job) {
+            if snapshot.load.get(id).is_some_and(|open| *open > 0)
+                && view.recorded.get(id).is_some_and(|job| job.volumes.is_empty())
+                && self.cache.reported.get(id) == Some(&JobState::Stopping)
+                && self.is_surplus(view, id)
+            {
+                self.cache.finishing.insert(id.clone());
+            }
+        }
+    }
+
+    /// Shows these jobs to the planner like one-off jobs: they reserve memory, and a higher count starts jobs beside them.
+    pub(super) fn detach_finishing_jobs(&mut self, view: &View, snapshot: &mut Snapshot) {
+        self.cache.finishing.retain(|id| view.recorded.contains_key(id));
+        for job in snapshot.jobs.iter_mut().filter(|job| self.cache.finishing.contains(&job.id)) {
+            job.formation = None;
+        }
+    }
+
+    /// How long open requests may delay the stop of a job. It is decided again in each round, because a deployment or
+    /// another job may begin to wait for the job's exit.
     pub(super) fn drain_timeout(&self, view: &View, host: &KnownHost, id: &JobId) -> Duration {
         let active = host.report.jobs.iter().find(|active| active.job.id == *id);
         let timeout = records::drain_timeout(active.map(|active| &active.job));
@@ -49,7 +71,7 @@ impl<C: Cluster> Scheduler<C> {
         }
     }
 
-    /// Whether the job's process type keeps running, and has enough jobs without it.
+    /// Whether the job's process type keeps running, and no job waits for its exit.
     fn is_surplus(&self, view: &View, id: &JobId) -> bool {
         let Some(job) = view.recorded.get(id) else { return false };
         let Some(key) = records::key_of(job) else { return false };
@@ -63,8 +85,8 @@ impl<C: Cluster> Scheduler<C> {
                 && self.cache.reported.get(*other_id) != Some(&JobState::Stopping)
                 && records::key_of(other).as_ref() == Some(&key)
         });
-        !process.omni
-            && !view.restart_stops(id)
-            && (1..=staying.count()).contains(&(process.count as usize))
+        let has_enough =
+            self.cache.finishing.contains(id) || staying.count() >= process.count as usize;
+        !process.omni && !view.restart_stops(id) && process.count > 0 && has_enough
     }
 }

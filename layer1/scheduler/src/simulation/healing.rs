@@ -143,3 +143,22 @@ async fn scaling_down_removes_the_least_busy_job_and_waits_for_its_requests() {
         assert_eq!(drains, [(ids[least_busy].clone(), Duration::from_secs(300))]);
     }
 }
+
+#[tokio::test]
+async fn scaling_up_does_not_wait_for_a_job_that_finishes_its_requests() {
+    let (cluster, mut scheduler) = start(1).await;
+    let ids = Vec::from_iter(running(&mut cluster.world()).map(|it| it.job.id.clone()));
+    let activity = Activity { open: 1, response_age: None };
+    cluster.world().traffic.jobs = ids.into_iter().map(|id| (id, activity)).collect();
+    cluster.world().wanted = 2;
+    cluster.round(&mut scheduler).await;
+    // The simulation stops a job at once, but this one is still draining.
+    for active in cluster.world().hosts.values_mut().flat_map(|host| host.jobs.values_mut()) {
+        (active.status, active.force_stop) = (JobStatus::Running, false);
+    }
+    cluster.world().wanted = 3;
+    cluster.round(&mut scheduler).await;
+    let world = cluster.world();
+    assert_eq!(world.hosts.values().map(|host| host.jobs.len()).sum::<usize>(), 4);
+    assert_eq!(Vec::from_iter(world.drains.values().copied()), [Duration::from_secs(300)]);
+}
