@@ -72,8 +72,9 @@ fn problem_of(
         Failure::Refused => nearest_miss(&listeners(), wanted, &variable(spec, port)),
         Failure::Silent => Some(format!("{request} on port {port} timed out")),
         Failure::Status(status) => Some(format!(
-            "{request} on port {port} returned status {status}; expected {}",
-            check.expect_status
+            "{request} on port {port} returned status {status}; expected {}{}",
+            check.expect_status,
+            host_note(*status, &check.default_hosts)
         )),
         Failure::Text => Some(format!(
             "the response to {request} on port {port} does not contain {:?}",
@@ -91,6 +92,15 @@ fn problem_of(
         }
         Failure::Other => Some(format!("{request}{place} fails")),
     }
+}
+
+/// Apps redirect or refuse requests for a host that they do not know.
+fn host_note(status: u16, hosts: &[String]) -> String {
+    if hosts.is_empty() || !(300..500).contains(&status) {
+        return String::new();
+    }
+    let more = if hosts.len() > MAX_ADDRESSES_NAMED { " and others" } else { "" };
+    format!(" (Host: {}{more})", hosts[..hosts.len().min(MAX_ADDRESSES_NAMED)].join(", "))
 }
 
 /// Where the job listens instead of on the expected port.
@@ -202,6 +212,13 @@ mod tests {
         let listeners = ["127.0.0.1:3000".parse().unwrap()].into();
         let text = nearest_miss(&listeners, "100.100.1.2:8080".parse().unwrap(), "").unwrap();
         assert!(text.starts_with(host_api::WRONG_ADDRESS_PREFIX), "{text}");
+    }
+
+    #[test]
+    fn a_refused_request_names_its_hosts() {
+        let hosts = ["a.test".to_owned(), "b.test".to_owned()];
+        assert_eq!(host_note(400, &hosts), " (Host: a.test, b.test)");
+        assert_eq!(host_note(503, &hosts), "");
     }
 
     #[test]
