@@ -15,11 +15,22 @@ use placement::{FormationKey, Process, ProcessName, Reservation, VolumeNeed};
 /// How long open requests may delay the stop of a platform job. Its event streams never finish.
 const PLATFORM_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long open requests may delay the stop of a job: as long as its stop timeout.
+/// The same for a job whose replacement needs its volume. Together with the default stop timeout, it leaves the next
+/// job 20 s of the 60 s for which routers hold requests.
+const VOLUME_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long open requests may delay the stop of a job: usually as long as its stop timeout.
 pub(crate) fn drain_timeout(job: Option<&host_api::Job>) -> Duration {
     match job {
         Some(job) if is_of_platform(job) => PLATFORM_DRAIN_TIMEOUT,
-        Some(job) => controller_api::effective_stop_timeout(job.config.stop_timeout),
+        Some(job) => {
+            let timeout = controller_api::effective_stop_timeout(job.config.stop_timeout);
+            let has_volume = job.config.volumes.iter().any(|volume| !volume.delete_on_stop);
+            match has_volume && timeout <= controller_api::DEFAULT_STOP_TIMEOUT {
+                true => timeout.min(VOLUME_DRAIN_TIMEOUT),
+                false => timeout,
+            }
+        }
         None => controller_api::DEFAULT_STOP_TIMEOUT,
     }
 }
@@ -270,6 +281,8 @@ mod tests {
     fn open_requests_get_the_stop_timeout() {
         let mut job = host_api::Job::new(JobId::random(&"a".parse().unwrap()));
         assert_eq!(drain_timeout(Some(&job)), Duration::from_secs(30));
+        job.config.volumes.push(host_api::VolumeBinding::default());
+        assert_eq!(drain_timeout(Some(&job)), VOLUME_DRAIN_TIMEOUT);
         job.config.stop_timeout = Duration::from_secs(90).into();
         assert_eq!(drain_timeout(Some(&job)), Duration::from_secs(90));
         job.partition = Partition::System.to_string();
