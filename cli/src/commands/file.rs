@@ -92,7 +92,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     for file in files {
         let id = |id: Option<u32>| id.map_or_else(|| "-".to_owned(), |id| id.to_string());
         table.row([
-            file.path.clone(),
+            if file.is_directory { format!("{}/", file.path) } else { file.path.clone() },
             format_size(i64::try_from(file.content.len()).unwrap_or(i64::MAX)),
             format!("{:03o}", file.effective_mode()),
             format!("{}:{}", id(file.uid), id(file.gid)),
@@ -132,7 +132,7 @@ fn read(args: AddArgs, context: &mut Context<'_>) -> Result<ReleaseFile> {
             .hint("put large files in the image or in a volume"));
     }
     let (uid, gid) = (owner.map(|(uid, _)| uid), owner.and_then(|(_, gid)| gid));
-    Ok(ReleaseFile { path, content, mode, uid, gid, writable })
+    Ok(ReleaseFile { path, content, mode, uid, gid, writable, ..ReleaseFile::default() })
 }
 
 fn parse_mode(text: &str) -> Result<u32, &'static str> {

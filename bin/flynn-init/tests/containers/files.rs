@@ -11,7 +11,14 @@ fn mount(job: &mut Job, target: &str, writeable: bool) {
     let source = job.dir.path().join(format!("file-{}", job.spec.files.len()));
     fs::write(&source, "text").unwrap();
     let bind = BindMount { source, target: target.to_owned(), writeable };
-    job.spec.files.push(FileMount { bind, mode: 0o600, uid: None, gid: None });
+    job.spec.files.push(FileMount {
+        bind,
+        mode: 0o600,
+        uid: None,
+        gid: None,
+        is_directory: false,
+        is_copy: false,
+    });
 }
 
 #[test]
@@ -54,4 +61,53 @@ fn a_directory_is_not_replaced_by_a_file() {
     mount(&mut job, "/data", false);
     let error = job.run().exit.error.unwrap();
     assert!(error.contains("mounting the file /data: the path is a directory"), "{error}");
+}
+
+/// Mounts a directory over the image's `/etc/conf.d`, which has the file `stock`.
+fn hide_directory(job: &mut Job) {
+    let (image, source) = (job.dir.path().join("lower/etc/conf.d"), job.dir.path().join("empty"));
+    fs::create_dir_all(&image).unwrap();
+    fs::write(image.join("stock"), "image").unwrap();
+    fs::create_dir(&source).unwrap();
+    let bind = BindMount { source, target: "/etc/conf.d".to_owned(), writeable: false };
+    job.spec.files.push(FileMount {
+        bind,
+        mode: 0o755,
+        uid: None,
+        gid: None,
+        is_directory: true,
+        is_copy: false,
+    });
+    mount(job, "/etc/conf.d/sites/own", false);
+}
+
+#[test]
+fn a_directory_is_read_only_and_hides_the_images_files() {
+    for (args, want) in [
+        (&["cat", "/etc/conf.d/sites/own"][..], "text"),
+        (&["write", "/etc/conf.d/new", "new"], "Read-only file system"),
+    ] {
+        let mut job = Job::new(args);
+        hide_directory(&mut job);
+        let outcome = job.run();
+        assert!(outcome.text().contains(want), "{}: {:?}", outcome.text(), outcome.exit.error);
+    }
+    let mut job = Job::new(&["cat", "/etc/conf.d/stock"]);
+    hide_directory(&mut job);
+    assert!(!job.run().text().contains("image"));
+}
+
+#[test]
+fn a_volume_at_a_directory_gets_copies_instead_of_the_images_files() {
+    let mut job =
+        Job::new(&["write", "/etc/conf.d/sites/own", "changed"]).with(|spec| spec.uid = 5000);
+    hide_directory(&mut job);
+    job.spec.files[1].is_copy = true;
+    let volume = tempfile::tempdir_in(job.dir.path().parent().unwrap()).unwrap();
+    let (source, target) = (volume.path().to_owned(), "/etc/conf.d".to_owned());
+    job.spec.volumes = vec![BindMount { source, target, writeable: true }];
+    let outcome = job.run();
+    assert!(outcome.exit.error.is_none(), "{:?}", outcome.exit.error);
+    assert!(fs::read_to_string(volume.path().join("sites/own")).unwrap().contains("changed"));
+    assert!(!volume.path().join("stock").exists());
 }

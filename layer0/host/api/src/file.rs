@@ -41,6 +41,13 @@ pub struct JobFile {
     /// Each job can change its own copy, which is discarded when the job exits.
     #[serde(skip_serializing_if = "empty")]
     pub writable: bool,
+    /// A directory, which hides the image's. It is read-only and has only the files below it, unless a volume is at its path.
+    #[serde(skip_serializing_if = "empty")]
+    pub is_directory: bool,
+    /// The file is copied into the volume of such a directory instead of being mounted. It is replaced or deleted there only
+    /// while no job has changed it.
+    #[serde(skip_serializing_if = "empty")]
+    pub is_copy: bool,
 }
 
 /// Leaves out the content, which may be a secret.

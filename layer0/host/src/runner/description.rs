@@ -97,6 +97,8 @@ pub(super) struct Prepared {
     pub(super) bind_files: Vec<BindMount>,
     pub(super) files: Vec<FileMount>,
     pub(super) network: NetworkSpec,
+    /// The job's address, unless it uses the host's network.
+    pub(super) ip: Option<Ipv4Addr>,
     pub(super) limits: Limits,
     pub(super) discoverd: Option<String>,
     /// URL of the registration proxy, for jobs that may use it.
@@ -173,7 +175,11 @@ pub(super) fn fill_in(job: &mut Job, ip: Option<Ipv4Addr>) {
         }
         job.config.env.insert(format!("PORT_{index}"), number);
     }
-    if let Some(ip) = ip {
+    // Many programs take their public address from this variable. A job that its host restarts has its former address there.
+    let keeps_ip = job.partition == Partition::User.as_str()
+        && !job.resurrect
+        && job.config.env.contains_key("EXTERNAL_IP");
+    if let Some(ip) = ip.filter(|_| !keeps_ip) {
         job.config.env.insert("EXTERNAL_IP".to_owned(), ip.to_string());
     }
 }
@@ -209,8 +215,9 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         env.remove("HOME");
     }
     let portless = Port { port: 0, proto: "tcp".to_owned(), service: job.config.service.clone() };
-    let services =
-        services(&[job.config.ports.as_slice(), &[portless]].concat(), env.get("EXTERNAL_IP"))?;
+    let ip = made.ip.map(|ip| ip.to_string());
+    let ip = ip.as_ref().or(env.get("EXTERNAL_IP"));
+    let services = services(&[job.config.ports.as_slice(), &[portless]].concat(), ip)?;
     let wire = &job.config;
     let limits = made.limits;
     let instance_meta = INSTANCE_META.iter().filter_map(|key| {
@@ -619,5 +626,11 @@ mod tests {
         assert_eq!(own["HOSTNAME"], "0.0.0.0", "the app's own value wins");
         let services = services(&job.config.ports, env.get("EXTERNAL_IP")).unwrap();
         assert_eq!(services[0].addr, "100.100.1.2:5000");
+        // The variable is set now, as it is in the job of an app that sets it.
+        fill_in(&mut job, Some(Ipv4Addr::new(100, 100, 1, 3)));
+        assert_eq!(job.config.env["EXTERNAL_IP"], "100.100.1.2");
+        job.resurrect = true;
+        fill_in(&mut job, Some(Ipv4Addr::new(100, 100, 1, 3)));
+        assert_eq!(job.config.env["EXTERNAL_IP"], "100.100.1.3");
     }
 }

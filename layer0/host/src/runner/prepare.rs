@@ -113,6 +113,7 @@ pub(super) async fn prepare(
         bind_files,
         files,
         network,
+        ip: external_ip,
         limits,
         discoverd: host.settings.now().discoverd.map(|discoverd| discoverd.url),
         registration: registration_bridge(host, &job).map(registration_proxy::url),
@@ -136,6 +137,7 @@ pub(crate) async fn describe_running(host: &Host, job: &Job) -> Result<JobSpec, 
             bind_files: Vec::new(),
             files: Vec::new(),
             network: NetworkSpec::Host,
+            ip: None,
             limits: host.limits(job),
             discoverd: host.settings.now().discoverd.map(|discoverd| discoverd.url),
             registration: registration_bridge(host, job).map(registration_proxy::url),
@@ -344,9 +346,21 @@ async fn write_configuration_files(
     }
     for (index, file) in job.config.files.iter().enumerate() {
         let source = directory.join(index.to_string());
-        tokio::fs::write(&source, &file.content).await.map_err(failed)?;
+        if file.is_directory {
+            tokio::fs::create_dir_all(&source).await.map_err(failed)?;
+        } else {
+            tokio::fs::write(&source, &file.content).await.map_err(failed)?;
+        }
         let bind = BindMount { source, target: file.path.clone(), writeable: file.writable };
-        mounts.push(FileMount { bind, mode: file.effective_mode(), uid: file.uid, gid: file.gid });
+        let host_api::JobFile { uid, gid, is_directory, is_copy, .. } = *file;
+        mounts.push(FileMount {
+            bind,
+            mode: file.effective_mode(),
+            uid,
+            gid,
+            is_directory,
+            is_copy,
+        });
     }
     Ok(mounts)
 }

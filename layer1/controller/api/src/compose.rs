@@ -62,6 +62,9 @@ pub struct ComposeFile {
     #[schemars(with = "String")]
     pub data: Vec<u8>,
     pub is_executable: bool,
+    /// The permission bits. The default is 420 (octal 644), or 493 (octal 755) for an executable.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mode: Option<u32>,
     /// Only an empty directory needs an entry.
     pub is_directory: bool,
     /// The file or directory exists, but is too large to send.

@@ -98,8 +98,11 @@ pub fn redact(release: &mut Release) {
 /// If one is invalid, two are in conflict, or they exceed a limit.
 pub fn check(files: &[ReleaseFile]) -> Result<(), FileError> {
     let bytes = files.iter().map(|file| file.content.len()).sum();
-    if files.len() > MAX_FILES {
-        return Err(FileError::TooMany(files.len()));
+    // Directories have the same limit, but a count of their own.
+    let directories = files.iter().filter(|file| file.is_directory).count();
+    let count = directories.max(files.len() - directories);
+    if count > MAX_FILES {
+        return Err(FileError::TooMany(count));
     }
     if bytes > MAX_BYTES {
         return Err(FileError::TooLarge(bytes));
@@ -111,9 +114,10 @@ pub fn check(files: &[ReleaseFile]) -> Result<(), FileError> {
             return Err(FileError::Duplicate(file.path.clone()));
         }
     }
+    let is_file = |path: &&str| files.iter().any(|file| file.path == *path && !file.is_directory);
     for inner in &paths {
         let mut parents = inner.match_indices('/').filter_map(|(end, _)| inner.get(..end));
-        if let Some(outer) = parents.find(|parent| paths.contains(parent)) {
+        if let Some(outer) = parents.find(|parent| paths.contains(parent) && is_file(parent)) {
             return Err(FileError::Nested { inner: (*inner).to_owned(), outer: outer.to_owned() });
         }
     }

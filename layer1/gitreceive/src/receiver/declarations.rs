@@ -109,5 +109,13 @@ fn read_file(
     let content =
         content.ok_or_else(|| format!("{name:?} is not a regular file in the repository"))?;
     let mode = mode.map(octal).transpose()?;
-    Ok(ReleaseFile { path: path.to_owned(), content, mode, uid, gid, writable })
+    Ok(ReleaseFile {
+        path: path.to_owned(),
+        content,
+        mode,
+        uid,
+        gid,
+        writable,
+        ..ReleaseFile::default()
+    })
 }

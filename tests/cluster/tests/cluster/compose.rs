@@ -33,7 +33,8 @@ services:
   side_car:
     image: ${IMAGE}
     command: ping
-    environment: [PORT=7000]
+    environment: [PORT=7000, EXTERNAL_IP=203.0.113.7]
+    volumes: ["./store:/store"]
     healthcheck: {test: [CMD, /bin/test-apps, read, /proc/self/status], interval: 1s}
   db:
     image: postgres:17
@@ -67,6 +68,10 @@ fn compose_project_runs_changes_and_rolls_back() {
         write(".dockerignore", "*\n!test-apps\n")?;
         write("compose.yaml", STACK)?;
         write("app.conf", "first version")?;
+        std::fs::create_dir(dir.dir().join("store"))?;
+        for name in ["store/users", "store/page", "store/old"] {
+            write(name, "first version")?;
+        }
         let compose = |args: &[&str]| {
             dir.flynn(&platform, &[&["compose", "-p", "stack"], args, &["--yes"]].concat())
         };
@@ -101,7 +106,16 @@ fn compose_project_runs_changes_and_rolls_back() {
 
         let worker = platform.flynn(&["-a", "stack-worker", "ps", "-q"])?;
         write("app.conf", "second version")?;
+        exec("stack-side-car", &["write", "/store/users", "from the job"])?;
+        write("store/users", "second version")?;
+        write("store/page", "second version")?;
+        std::fs::remove_file(dir.dir().join("store/old"))?;
         compose(&["up"])?;
+        let read = |path: &str| exec("stack-side-car", &["read", path]);
+        ensure!(read("/store/users")?.contains("from the job"));
+        ensure!(read("/store/page")?.contains("second version"));
+        ensure!(!read("/store/old").is_ok_and(|text| text.contains("first version")));
+        ensure!(read("/proc/self/environ")?.contains("EXTERNAL_IP=203.0.113.7"));
         ensure!(exec("stack-web", &["read", "/data/etc/app.conf"])?.contains("second version"));
         compose(&["rollback"])?;
         ensure!(exec("stack-web", &["read", "/data/etc/app.conf"])?.contains("first version"));

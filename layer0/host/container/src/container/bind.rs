@@ -8,15 +8,56 @@ use std::path::Path;
 use rustix::fs::FileType;
 use rustix::mount::{MountFlags, MoveMountFlags, move_mount};
 
+use super::copies::volume_of;
 use super::identity::Identity;
 use super::idmap::{IdMap, mapped_tree};
 use super::rootfs::{InRoot, Kind};
 use crate::error::{SetupError, Step};
-use crate::protocol::{BindMount, ConfigMount, FileMount};
-use crate::sys::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY};
+use crate::protocol::{BindMount, ConfigMount, FileMount, JobSpec};
+use crate::sys::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, set_mount_attributes};
 
 /// File systems that may be mounted for a job with a user namespace.
 const HARMLESS: [&str; 1] = ["tmpfs"];
+
+/// Attaches the job's volumes and directories, the outer ones first, and then its files.
+pub(crate) fn mount_volumes_and_files(
+    root: &InRoot<'_>,
+    spec: &JobSpec,
+    ids: IdMap<'_>,
+    user: &Identity,
+) -> Result<(), SetupError> {
+    let is_volume = |file: &&FileMount| {
+        spec.volumes.iter().any(|volume| Path::new(&volume.target) == Path::new(&file.bind.target))
+    };
+    let directories = spec.files.iter().filter(|file| file.is_directory && !is_volume(file));
+    let mut outer = Vec::from_iter(spec.volumes.iter().map(|volume| (volume, false)));
+    outer.extend(directories.map(|directory| (&directory.bind, true)));
+    outer.sort_by_key(|(bind, _)| Path::new(&bind.target).components().count());
+    // A directory is writable until it has its mount points.
+    let mut unfinished = Vec::new();
+    for (bind, is_directory) in outer {
+        if !is_directory {
+            bind_mount(root, bind, ids)?;
+            continue;
+        }
+        let step = || format!("mounting the directory {}", bind.target);
+        let mode = std::fs::Permissions::from_mode(0o755);
+        std::fs::set_permissions(&bind.source, mode).step_with(step)?;
+        let tree = mapped_tree(&bind.source, ids, attributes(true), false)?;
+        attach(tree.as_fd(), root.place(&bind.target, Kind::Dir)?.as_fd()).step_with(step)?;
+        unfinished.push(tree);
+    }
+    let is_mounted = |file: &&FileMount| !file.is_directory && volume_of(spec, file).is_none();
+    spec.files.iter().filter(is_mounted).try_for_each(|file| file_mount(root, file, ids, user))?;
+    // A directory may have hidden the working directory.
+    if !spec.working_dir.is_empty() && spec.files.iter().any(|file| file.is_directory) {
+        root.make_dir(&spec.working_dir)?;
+    }
+    unfinished.iter().try_for_each(|tree| {
+        set_mount_attributes(tree.as_fd(), ATTR_RDONLY, None, false)
+            .step("making a directory read-only")
+    })
+}
 
 /// Attaches a volume or a file.
 pub(crate) fn bind_mount(
@@ -31,7 +72,7 @@ pub(crate) fn bind_mount(
 }
 
 /// Attaches a configuration file. Its source has the ids that the job sees, because the mount is id-mapped.
-pub(crate) fn file_mount(
+fn file_mount(
     root: &InRoot<'_>,
     file: &FileMount,
     ids: IdMap<'_>,

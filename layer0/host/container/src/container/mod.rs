@@ -3,6 +3,7 @@
 //! job's first process continues.
 
 mod bind;
+mod copies;
 mod devices;
 mod identity;
 mod idmap;
@@ -11,7 +12,8 @@ mod rootfs;
 mod userns;
 mod volume;
 
-pub(crate) use bind::{bind_mount, config_mount, file_mount};
+pub(crate) use bind::{bind_mount, config_mount, mount_volumes_and_files};
+pub(crate) use copies::Copies;
 pub(crate) use devices::{STANDARD_DEVICES, populate_dev};
 pub(crate) use identity::Identity;
 pub(crate) use idmap::{IdMap, mapped_tree};

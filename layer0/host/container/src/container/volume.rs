@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, FlockOperation, RenameFlags, flock, renameat_with};
 
-use super::{IdMap, Identity, InRoot};
+use super::{Copies, IdMap, Identity, InRoot};
 use crate::error::{SetupError, Step};
 use crate::protocol::{BindMount, volume_lock};
 
@@ -22,10 +22,11 @@ use crate::protocol::{BindMount, volume_lock};
 const COPYING: &str = ".flynn-copying";
 const COPIED: &str = ".flynn-copied";
 
-/// Prepares the volume of `bind` for a job of that user.
+/// Prepares the volume of `bind` for a job of that user. With `copies`, it gets those instead of the image's files.
 pub(crate) fn prepare_volume(
     root: &InRoot<'_>,
     (bind, is_shared): (&BindMount, bool),
+    copies: Option<&Copies<'_>>,
     ids: IdMap<'_>,
     user: &Identity,
 ) -> Result<(), SetupError> {
@@ -44,12 +45,15 @@ pub(crate) fn prepare_volume(
             if sets_owner {
                 take_over(&File::open(volume)?, &fs::metadata(&from)?, ids)?;
             }
-            stage(&from, volume, ids)?;
+            if copies.is_none() {
+                stage(&from, volume, ids)?;
+            }
         }
         if sets_owner {
             give_to(volume, user)?;
         }
-        publish(volume)
+        publish(volume)?;
+        copies.map_or(Ok(()), |copies| copies.update(volume, root))
     };
     prepare().step_with(|| format!("preparing the volume at {}", bind.target))
 }
@@ -70,7 +74,7 @@ fn is_unused(volume: &Path) -> io::Result<bool> {
     Ok(fs::read_dir(volume)?.next().is_none())
 }
 
-fn is_absent(error: &io::Error) -> bool {
+pub(super) fn is_absent(error: &io::Error) -> bool {
     matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ENOTDIR | libc::ELOOP))
 }
 
@@ -83,11 +87,11 @@ fn give_to(volume: &Path, user: &Identity) -> io::Result<()> {
     chown(volume, Some(user.uid), Some(user.gid))
 }
 
-fn path_of(directory: &impl AsRawFd) -> PathBuf {
+pub(super) fn path_of(directory: &impl AsRawFd) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}", directory.as_raw_fd()))
 }
 
-fn open_directory(path: &Path) -> io::Result<File> {
+pub(super) fn open_directory(path: &Path) -> io::Result<File> {
     File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_DIRECTORY).open(path)
 }
 

@@ -191,6 +191,12 @@ pub struct FileMount {
     pub uid: Option<u32>,
     /// The group inside the job; the program's group if `None`.
     pub gid: Option<u32>,
+    /// The source is an empty directory. A volume at its target takes its place, and is not filled from the image.
+    #[serde(default)]
+    pub is_directory: bool,
+    /// The file is copied into such a volume, and belongs to its directory's owner by default.
+    #[serde(default)]
+    pub is_copy: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -18,8 +18,8 @@ use rustix::thread::{LinkNameSpaceType, UnshareFlags, move_into_link_name_space,
 
 use crate::cgroup::{Cgroups, JobCgroup, JoinHandle, OomWatch, rules};
 use crate::container::{
-    IdMap, Identity, InRoot, Overlay, bind_mount, config_mount, file_mount, mount_overlay,
-    populate_dev, prepare_volume, write_maps,
+    Copies, IdMap, Identity, InRoot, Overlay, bind_mount, config_mount, mount_overlay,
+    mount_volumes_and_files, populate_dev, prepare_volume, write_maps,
 };
 use crate::error::{SetupError, Step};
 use crate::init::{Capabilities, CgroupMount, Channel, INIT, InitConfig, ToInit};
@@ -315,10 +315,10 @@ fn build_root(spec: &JobSpec, first: &FirstProcess) -> Result<(OwnedFd, Identity
     // Nothing is copied after a volume is mounted: other jobs could change the source of the copy.
     for volume in &spec.volumes {
         let is_shared = spec.shared_volumes.contains(&volume.target);
-        prepare_volume(&root, (volume, is_shared), ids, &identity)?;
+        let copies = Copies::new(spec, volume);
+        prepare_volume(&root, (volume, is_shared), copies.as_ref(), ids, &identity)?;
     }
-    spec.volumes.iter().try_for_each(|volume| bind_mount(&root, volume, ids))?;
-    spec.files.iter().try_for_each(|file| file_mount(&root, file, ids, &identity))?;
+    mount_volumes_and_files(&root, spec, ids, &identity)?;
     spec.bind_files.iter().try_for_each(|file| bind_mount(&root, file, ids))?;
     Ok((detach(&path)?, identity))
 }

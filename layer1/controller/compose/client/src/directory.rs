@@ -78,7 +78,14 @@ impl Directory {
             metadata => metadata?,
         };
         if metadata.is_dir() {
-            let names = fs::read_dir(&path)?.map(|entry| utf8(entry?.file_name()));
+            let entries = match fs::read_dir(&path) {
+                // A local run leaves a database's directory like this, and the cluster needs nothing of it.
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                    return Ok(Entry::TooLarge);
+                }
+                entries => entries?,
+            };
+            let names = entries.map(|entry| utf8(entry?.file_name()));
             let names = names.filter(|name| !matches!(name, Ok(name) if name == GIT));
             // One name more than the limit shows that the directory is too large.
             let mut names = names.take(MAX_MOUNT_ENTRIES + 1).collect::<io::Result<Vec<_>>>()?;
@@ -94,7 +101,11 @@ impl Directory {
             return Ok(Entry::TooLarge);
         }
         let executable = is_executable(&metadata).unwrap_or_else(|| bytes.starts_with(b"#!"));
-        Ok(Entry::File(File { bytes, executable }))
+        // Git records only whether a file is executable. Group write permission is the usual umask of several
+        // distributions, and older controllers refuse a mode.
+        let is_unusual =
+            |mode: &u32| !self.is_confined && ![0o644, 0o755].contains(&(mode & !0o020));
+        Ok(Entry::File(File { bytes, executable, mode: mode(&metadata).filter(is_unusual) }))
     }
 
     /// Where a path is on disk. In a confined directory, links are resolved here, so nothing outside is even inspected.
@@ -154,11 +165,15 @@ pub(crate) fn utf8(name: OsString) -> io::Result<String> {
 
 /// None on a system without file modes.
 pub(crate) fn is_executable(metadata: &fs::Metadata) -> Option<bool> {
+    mode(metadata).map(|mode| mode & 0o100 != 0)
+}
+
+fn mode(metadata: &fs::Metadata) -> Option<u32> {
     #[cfg(unix)]
     let mode = Some(std::os::unix::fs::MetadataExt::mode(metadata));
     #[cfg(not(unix))]
     let mode = (metadata, None::<u32>).1;
-    mode.map(|mode| mode & 0o100 != 0)
+    mode.map(|mode| mode & 0o777)
 }
 
 #[cfg(test)]

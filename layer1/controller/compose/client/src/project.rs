@@ -107,8 +107,10 @@ fn add_snapshot(source: &mut ComposeSource, snapshot: Snapshot) {
         source.files.insert(path, ComposeFile { is_too_large: true, ..ComposeFile::default() });
     }
     for (path, file) in files {
-        let is_executable = file.executable;
-        source.files.insert(path, ComposeFile { is_executable, ..ComposeFile::new(file.bytes) });
+        let (is_executable, mode) = (file.executable, file.mode);
+        source
+            .files
+            .insert(path, ComposeFile { is_executable, mode, ..ComposeFile::new(file.bytes) });
     }
 }
 
@@ -193,5 +195,21 @@ mod tests {
         assert_eq!(Vec::from_iter(source.variables.keys()), [REGISTRY_AUTH, "VERSION"]);
         assert_eq!(Vec::from_iter(source.contexts.keys()), ["web", "worker"]);
         assert_eq!(source.contexts["web"], source.contexts["worker"]);
+    }
+
+    #[test]
+    fn only_mounted_files_have_their_mode() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let compose = "services: {web: {image: a, volumes: ['./key:/key', './usual:/usual']}}";
+        let root = tree(&[("compose.yaml", compose), ("key", "k"), ("usual", "u"), (".env", "")]);
+        let modes = [("key", 0o600), ("usual", 0o664), (".env", 0o600)];
+        for (name, mode) in modes {
+            let mode = std::fs::Permissions::from_mode(mode);
+            std::fs::set_permissions(root.path().join(name), mode).unwrap();
+        }
+        let directory = Directory::open(root.path()).unwrap();
+        let source =
+            read(&directory, Some("a"), ComposeSource::default(), &|_| None).unwrap().source;
+        assert_eq!(modes.map(|(name, _)| source.files[name].mode), [Some(0o600), None, None]);
     }
 }

@@ -84,7 +84,13 @@ pub fn collect(source: &dyn Source, options: &Options) -> Result<(Project, Snaps
         }
         let files = match read_content(source, path) {
             Ok(Content::Missing) => continue,
-            Ok(Content::File(file)) => vec![(path.to_string(), file)],
+            // A secret or config has the mode that the service gives it.
+            Ok(Content::File(file)) => {
+                vec![(
+                    path.to_string(),
+                    File { mode: file.mode.filter(|_| service.is_some()), ..file },
+                )]
+            }
             Ok(Content::Directory(files)) => {
                 snapshot.directories.insert(path.to_string());
                 let place = |name| path.join(&format!("./{name}")).to_string();

@@ -31,11 +31,13 @@ pub enum Entry {
 pub struct File {
     pub bytes: Vec<u8>,
     pub executable: bool,
+    /// The permission bits, unless they are the usual ones.
+    pub mode: Option<u32>,
 }
 
 impl<T: Into<Vec<u8>>> From<T> for File {
     fn from(bytes: T) -> Self {
-        Self { bytes: bytes.into(), executable: false }
+        Self { bytes: bytes.into(), executable: false, mode: None }
     }
 }
 
@@ -95,7 +97,9 @@ impl Source for Recorder<'_> {
         let entry = self.source.read(path)?;
         let mut snapshot = self.snapshot.borrow_mut();
         match &entry {
-            Entry::File(file) => drop(snapshot.files.insert(path.to_string(), file.clone())),
+            Entry::File(file) => {
+                snapshot.files.insert(path.to_string(), File { mode: None, ..file.clone() });
+            }
             Entry::Directory(_) => drop(snapshot.directories.insert(path.to_string())),
             Entry::Missing | Entry::TooLarge => {}
         }

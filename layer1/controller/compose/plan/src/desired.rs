@@ -118,6 +118,12 @@ pub struct File {
     pub uid: Option<u32>,
     pub gid: Option<u32>,
     pub writable: bool,
+    /// A mounted directory, which hides the image's files.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_directory: bool,
+    /// The file is copied into the volume of its directory, unless a job has changed it there.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_copy: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -41,7 +41,7 @@ pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
                 if mode > 0o777 {
                     place.refuse("invalid mode", "write it in octal, such as 0440");
                 }
-                let file = File { content: found.bytes, mode, uid, gid, writable: false };
+                let file = File { content: found.bytes, mode, uid, gid, ..File::default() };
                 planned.files.insert(path, file);
             }
         }
@@ -79,11 +79,14 @@ fn read(
 
 fn check(service: &Service, place: &Place<'_>) {
     let bytes: usize = service.files.values().map(|file| file.content.len()).sum();
-    if service.files.len() > MAX_FILES || bytes > MAX_BYTES {
+    let files = Vec::from_iter(
+        service.files.iter().filter(|(_, it)| !it.is_directory).map(|(path, _)| path),
+    );
+    if files.len() > MAX_FILES || bytes > MAX_BYTES {
         let message = format!("the mounted files exceed the limit of {MAX_FILES} files and 1 MiB");
         return place.refuse(message, TOO_LARGE_HINT);
     }
-    for path in service.files.keys() {
+    for path in files {
         let mut volumes = service.mounts.keys().chain(&service.temporary_mounts);
         if ["/etc/hosts", "/etc/resolv.conf"].contains(&path.as_str()) {
             place.refuse(format!("the platform writes {path}"), "remove the mount");

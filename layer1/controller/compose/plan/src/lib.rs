@@ -2,6 +2,7 @@
 
 mod desired;
 mod difference;
+mod directories;
 mod extension;
 mod files;
 mod findings;
@@ -126,6 +127,7 @@ fn translate(context: &Context<'_>, plan: &mut Plan) {
     order::assign(context, desired);
     storage::assign_mounts(context, desired);
     files::assign(context, desired);
+    directories::order_readers(desired);
     routes::assign(context, desired);
     for (name, service) in &context.project.services {
         keys::check_service(context, service, &desired.services[name]);

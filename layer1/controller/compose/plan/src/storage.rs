@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use compose_file::{Content, Mount as Written, MountSource, ProjectPath, read_content};
 
+use crate::directories::{self, Files};
 use crate::files::TOO_LARGE_HINT;
 use crate::findings::Place;
 use crate::{Context, Desired, File, Mount, Service, keys, names};
@@ -52,8 +53,8 @@ const FILE_EXTENSIONS: [&str; 23] = [
     "yaml",
     "yml",
 ];
-/// Files that only make git keep a directory.
-const PLACEHOLDERS: [&str; 4] = [".DS_Store", ".gitignore", ".gitkeep", ".keep"];
+/// Files that only make git keep a directory. A subdirectory needs them in order to exist.
+const PLACEHOLDERS: [&str; 3] = [".gitignore", ".gitkeep", ".keep"];
 
 /// A mount of a service, and the service that declares it.
 type Declared<'a> = (&'a str, Written);
@@ -246,78 +247,121 @@ struct Bind<'a> {
 impl Bind<'_> {
     /// Adds the files, and returns whether the mount also needs a volume.
     fn translate(&self, content: &Result<Content, String>, service: &mut Service) -> bool {
-        let Self { path, target, place, .. } = self;
-        match content {
+        let Self { context, path, target, place, .. } = self;
+        let volume = names::directory_volume(path.as_str());
+        let deployed = directories::deployed(context.stored, &volume).filter(|_| self.is_written);
+        let local = match content {
             Err(error) => {
                 place.refuse(format!("cannot read {path}: {error}"), "copy it into the project");
+                return false;
             }
-            Ok(Content::TooLarge) => {
-                let message = format!("{path} exceeds the limit of 200 files and 1 MiB");
+            Ok(Content::TooLarge) if deployed.is_none() => {
+                let message =
+                    format!("{path} exceeds the limit of 200 files and 1 MiB, or is not readable");
                 place.refuse(message, TOO_LARGE_HINT);
+                return false;
             }
             Ok(Content::Missing) if is_file_name(path.as_str()) && is_file_name(target) => {
                 let hint = "create the file, or mount its directory if the app writes it";
                 place.refuse(format!("the file {path} does not exist"), hint);
-            }
-            Ok(Content::Missing) => {
-                place.note(format!("{path} does not exist, so it becomes a volume"));
-                return true;
+                return false;
             }
             Ok(Content::File(file)) => {
-                if !self.read_only {
-                    place.note(format!("changes that a job makes to {target} are not kept"));
-                }
-                self.add_file(path.as_str(), target, file, service);
+                self.add_single_file(file, service);
+                return false;
             }
-            Ok(Content::Directory(files)) => return self.add_directory(files, service),
+            Ok(Content::Missing | Content::TooLarge) => None,
+            Ok(Content::Directory(files)) => Some(directory_files(files)),
+        };
+        if !self.is_written
+            && let Some(files) = local.as_ref().filter(|files| !files.is_empty())
+        {
+            self.add_directory(files, service);
+            return false;
         }
-        false
+        if !self.read_only {
+            self.add_volume_files(content, local, deployed, service);
+        } else if !self.is_written {
+            place.note(format!("{path} is empty or does not exist, so it becomes a volume"));
+        }
+        true
     }
 
-    fn add_directory(
+    fn add_volume_files(
         &self,
-        files: &BTreeMap<String, compose_file::File>,
+        content: &Result<Content, String>,
+        local: Option<Files>,
+        deployed: Option<directories::Deployed>,
         service: &mut Service,
-    ) -> bool {
-        let Self { path, target, place, .. } = self;
-        let mut has_files = false;
-        for (name, file) in files {
-            if !PLACEHOLDERS.contains(&base_name(name)) {
-                has_files = true;
-                let source = path.join(&format!("./{name}"));
-                self.add_file(source.as_str(), &format!("{target}/{name}"), file, service);
+    ) {
+        let Self { path, place, .. } = self;
+        let is_copied = format!(
+            "{path} is a volume with a copy of its files. Those that a job has changed are never replaced or deleted"
+        );
+        // An entry that changes nothing would restart the service.
+        let needs_entry = deployed.as_ref().is_none_or(|it| it.hides_image || !it.files.is_empty());
+        let (files, note) = match (local, deployed) {
+            (None, None) => {
+                (Files::new(), format!("{path} does not exist, so it becomes a volume"))
             }
+            (Some(local), None) if local.is_empty() => {
+                (local, format!("{path} is empty, so it becomes a volume"))
+            }
+            (Some(local), None) => (local, is_copied),
+            (Some(local), Some(deployed)) if !deployed.files.is_empty() => {
+                (directories::without_local_databases(local, deployed.files), is_copied)
+            }
+            (local, Some(deployed)) => {
+                let is_ignored =
+                    local.is_some_and(|it| !it.is_empty()) || *content == Ok(Content::TooLarge);
+                let ignored = if is_ignored {
+                    ", and the local files are not copied: use `flynn cp`"
+                } else {
+                    ""
+                };
+                (deployed.files, format!("{path} is a volume that keeps its data{ignored}"))
+            }
+        };
+        place.note(note);
+        if needs_entry {
+            let copy = |(name, file)| (name, File { writable: true, is_copy: true, ..file });
+            self.add_directory(&files.into_iter().map(copy).collect(), service);
         }
-        let added = format!("the files of {path} are added to the image's files in {target}");
-        place.note(match (has_files, self.is_written) {
-            (false, _) => format!("{path} is empty, so it becomes a volume"),
-            (true, false) => added,
-            (true, true) => {
-                format!("{added}, in a volume: new files are kept, but not changes to these")
-            }
-        });
-        self.is_written || !has_files
     }
 
-    fn add_file(&self, source: &str, target: &str, file: &compose_file::File, to: &mut Service) {
+    fn add_directory(&self, files: &Files, to: &mut Service) {
+        // The platform has files of its own there.
+        if self.target != "/etc" {
+            let directory = File { mode: 0o755, is_directory: true, ..File::default() };
+            to.files.insert(self.target.to_owned(), directory);
+        }
+        for (name, file) in files.iter().take_while(|(_, it)| self.context.admit(it.content.len()))
+        {
+            to.files.insert(format!("{}/{name}", self.target), file.clone());
+        }
+    }
+
+    /// Each job has its own copy of a single file.
+    fn add_single_file(&self, file: &compose_file::File, to: &mut Service) {
+        let Self { path, target, place, .. } = self;
         if !self.context.admit(file.bytes.len()) {
             return;
         }
         let is_binary = file.bytes.contains(&0);
-        let is_empty = file.bytes.is_empty() && base_name(source) != "__init__.py";
+        let is_empty = file.bytes.is_empty() && base_name(path.as_str()) != "__init__.py";
         if !self.read_only && (is_binary || is_empty) {
             let kind = if is_binary { "binary" } else { "empty" };
-            let message = format!(
-                "{source} looks like data ({kind} and writable), and changes would be lost"
-            );
-            let hint = "add :ro if the app only reads it, or keep its directory in a named volume";
-            return self.place.refuse(message, hint);
+            let message =
+                format!("{path} looks like data ({kind} and writable), and changes would be lost");
+            return place
+                .refuse(message, "add :ro if the app only reads it, or mount its directory");
         }
-        // Images often change to another user than the one that owns the file.
-        let mode = if self.read_only { 0o644 } else { 0o666 };
-        let mode = if file.executable { mode | 0o111 } else { mode };
-        let (content, writable) = (file.bytes.clone(), !self.read_only);
-        to.files.insert(target.to_owned(), File { content, mode, writable, ..File::default() });
+        if !self.read_only {
+            place.note(format!(
+                "changes that a job makes to {target} are not kept: for that, mount its directory"
+            ));
+        }
+        to.files.insert((*target).to_owned(), File { writable: !self.read_only, ..mounted(file) });
     }
 
     /// A directory below this one is a separate volume, so its files do not appear in this one.
@@ -344,6 +388,18 @@ impl Bind<'_> {
             }
         }
     }
+}
+
+fn mounted(file: &compose_file::File) -> File {
+    let usual = if file.executable { 0o755 } else { 0o644 };
+    let mode = file.mode.map_or(usual, |mode| mode & 0o777);
+    File { content: file.bytes.clone(), mode, ..File::default() }
+}
+
+fn directory_files(files: &BTreeMap<String, compose_file::File>) -> Files {
+    let is_wanted = |name: &str| !PLACEHOLDERS.contains(&name) && base_name(name) != ".DS_Store";
+    let wanted = files.iter().filter(|(name, _)| is_wanted(name));
+    wanted.map(|(name, file)| (name.clone(), mounted(file))).collect()
 }
 
 fn size(content: &Content) -> usize {

@@ -77,7 +77,10 @@ pub(super) fn check(release: &Release, current: &Release) -> Result<()> {
 pub(super) fn check_volumes(release: &Release) -> Result<()> {
     let volumes = release.processes.values().flat_map(|process| &process.volumes);
     for volume in volumes.map(|volume| std::path::Path::new(&volume.path)) {
-        if let Some(file) = files::paths(release).find(|file| volume.starts_with(file)) {
+        let is_file = |path: &&str| files::get(release, path).is_none_or(|it| !it.is_directory);
+        if let Some(file) =
+            files::paths(release).filter(|file| volume.starts_with(file)).find(is_file)
+        {
             return Err(Error::invalid(format!(
                 "{file} cannot be a file, because the volume at {} needs a directory there",
                 volume.display()

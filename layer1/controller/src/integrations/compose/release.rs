@@ -232,11 +232,17 @@ pub(crate) async fn attach(
 
 fn set_files(edits: &Edits<'_>, release: &mut Release) {
     for (path, file) in edits.of(|it| &it.files) {
-        let Some(compose_plan::File { content, mode, uid, gid, writable }) = file else {
+        let Some(compose_plan::File { content, mode, uid, gid, writable, is_directory, is_copy }) =
+            file
+        else {
             files::remove(release, &path);
             continue;
         };
-        files::set(release, &ReleaseFile { path, content, mode: Some(mode), uid, gid, writable });
+        let mode = Some(mode);
+        files::set(
+            release,
+            &ReleaseFile { path, content, mode, uid, gid, writable, is_directory, is_copy },
+        );
     }
 }
 

@@ -134,7 +134,8 @@ fn evaluate(
         } else if file.is_directory {
             snapshot.directories.insert(path);
         } else {
-            snapshot.files.insert(path, File { bytes: file.data, executable: file.is_executable });
+            let (bytes, executable, mode) = (file.data, file.is_executable, file.mode);
+            snapshot.files.insert(path, File { bytes, executable, mode });
         }
     }
     let mut domains = Vec::new();

@@ -189,7 +189,8 @@ impl<'a> Stock<'a> {
                 || service.environment.get("PGDATA").is_some_and(|data| data.starts_with(*path))
         };
         let other_mounts = planned.mounts.keys().filter(|path| !is_data(path));
-        if let Some(path) = planned.files.keys().chain(other_mounts).next() {
+        let files = planned.files.iter().filter(|(_, it)| !it.is_directory).map(|(path, _)| path);
+        if let Some(path) = files.chain(other_mounts).next() {
             return Err(format!("it mounts {path}"));
         }
         let is_setting = |name: &&String| {

@@ -66,12 +66,96 @@ fn existing_files_become_files_of_the_release() {
     let (a, b) = (&plan.desired.services["a"].files, &plan.desired.services["b"].files);
     assert_eq!(
         (join(a.keys()), mounts(&plan, "a")),
-        ("/a.conf, /conf/b".into(), "dir.conf:/conf".into())
+        ("/a.conf, /conf, /conf/b".into(), "dir.conf:/conf".into())
     );
     assert!(a["/a.conf"].writable && !b["/a.conf"].writable && b["/a.conf"].content == b"a");
     assert_has(&plan.notes, "changes that a job makes to /a.conf are not kept");
     let plan = case.accept("a: {image: a, volumes: ['./conf:/conf:ro']}");
-    assert!(plan.desired.volumes.is_empty() && plan.desired.services["a"].files.len() == 1);
+    let files = &plan.desired.services["a"].files;
+    assert!(
+        plan.desired.volumes.is_empty() && files["/conf"].is_directory && !files["/conf/b"].is_copy
+    );
+}
+
+/// The files that are copied into the volumes of the service `a`.
+fn copies(plan: &Plan) -> String {
+    let files = plan.desired.services["a"].files.iter().filter(|(_, it)| it.is_copy);
+    join(files.map(|(path, it)| format!("{path}:{}", it.content.len())))
+}
+
+#[test]
+fn mounted_files_have_the_mode_of_their_source() {
+    let mut case = Case::new().file("my.cnf", "a").file("keys/id", "k").file("keys/run", "#!");
+    case.files.files.get_mut("keys/id").unwrap().mode = Some(0o600);
+    case.files.files.get_mut("keys/run").unwrap().executable = true;
+    let plan = case.accept("a: {image: a, volumes: ['./my.cnf:/my.cnf', './keys:/keys:ro']}");
+    let files = &plan.desired.services["a"].files;
+    assert_eq!(
+        ["/my.cnf", "/keys/id", "/keys/run"].map(|it| files[it].mode),
+        [0o644, 0o600, 0o755]
+    );
+}
+
+#[test]
+fn a_writable_directory_follows_the_project_but_takes_no_local_data() {
+    let project = "a: {image: a, volumes: ['./site:/site', './data:/data']}";
+    let mut case =
+        Case::new().file("site/icon", "\0").file("site/logs/.gitkeep", "").file("site/old", "o");
+    case = case.file("site/app.db", "SQLite format 3\0");
+    assert_eq!(
+        copies(&case.deploy(project)),
+        "/site/app.db:16, /site/icon:1, /site/logs/.gitkeep:0, /site/old:1"
+    );
+
+    // A local run has written to both directories.
+    case.files.files.remove("site/old");
+    case = case.file("data/users", "laptop").file("site/new", "n").file("site/app.db-wal", "w");
+    case = case.file("site/app.db", "SQLite format 3\0 with rows");
+    let plan = case.deploy(project);
+    let expected = "/site/app.db:16, /site/icon:1, /site/logs/.gitkeep:0, /site/new:1";
+    assert_eq!(copies(&plan), expected);
+    assert_has(
+        &plan.notes,
+        "data is a volume that keeps its data, and the local files are not copied",
+    );
+    case.files.too_large.extend(["site".to_owned(), "data".to_owned()]);
+    assert_eq!(case.accept(project).desired, plan.desired);
+}
+
+#[test]
+fn the_directories_of_0_4_0_keep_their_volumes_and_files() {
+    let project =
+        "a: {image: a, volumes: ['./site:/site']}\nb: {image: a, volumes: ['./data:/data']}";
+    let mut case = Case::new().file("site/index", "i");
+    case.deploy(project);
+    for service in case.stored.services.values_mut() {
+        service.files.retain(|_, file| !file.is_directory);
+        service.files.values_mut().for_each(|file| (file.is_copy, file.mode) = (false, 0o666));
+    }
+    case = case.file("data/users", "laptop");
+    let plan = case.accept(project);
+    assert_eq!(
+        (copies(&plan), mounts(&plan, "a")),
+        ("/site/index:1".into(), "dir.site:/site".into())
+    );
+    assert_eq!(plan.desired.services["b"], case.stored.services["b"]);
+}
+
+#[test]
+fn a_reader_of_a_writable_directory_starts_after_a_writer() {
+    let case = Case::new().file("site/index", "i");
+    let reader = "a: {image: a, volumes: ['./site:/site:ro']}";
+    let plan = case.accept(&format!(
+        "{reader}\nb: {{image: a, volumes: ['./site:/site'], depends_on: [c]}}\nc: {{image: a}}"
+    ));
+    assert_eq!(plan.desired.order, ["c", "b", "a"]);
+    assert!(
+        plan.desired.services["a"].files.is_empty()
+            && plan.desired.services["a"].depends_on.contains_key("b")
+    );
+    let plan = case
+        .accept(&format!("{reader}\nb: {{image: a, volumes: ['./site:/site'], depends_on: [a]}}"));
+    assert!(plan.desired.services["a"].depends_on.is_empty());
 }
 
 #[test]
@@ -80,8 +164,9 @@ fn mounts_that_would_lose_data_are_refused() {
     case.files.too_large.insert("big".to_owned());
     for (mount, message) in [
         ("./acme.json:/acme.json", "acme.json looks like data (empty"),
-        ("./db:/db", "db/main looks like data (binary"),
+        ("./db/main:/main", "db/main looks like data (binary"),
         ("./big:/big:ro", "exceeds the limit"),
+        ("./big:/big", "exceeds the limit"),
         ("./nginx.conf:/etc/nginx.conf", "the file nginx.conf does not exist"),
         ("/srv:/srv", "the host path /srv cannot be mounted"),
         ("./x:/proc/x", "nothing can be mounted at /proc/x"),

@@ -1,0 +1,100 @@
+//! Project directories that a service writes to. Each is a volume, into which hosts copy the project's files.
+//!
+//! A host never replaces a file that a job has changed. This module keeps the other kind of accident out: after a local run,
+//! the directory has the laptop's data, which must not be added to the cluster's.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::{Condition, Dependency, Desired, File, Service};
+
+/// By path in the directory.
+pub(crate) type Files = BTreeMap<String, File>;
+
+/// What the project has deployed in a volume.
+#[derive(Default)]
+pub(crate) struct Deployed {
+    pub(crate) files: Files,
+    /// Whether a release hides the image's files there, which those up to 0.4.0 did not.
+    pub(crate) hides_image: bool,
+}
+
+/// None if no service has written to the volume yet.
+pub(crate) fn deployed(stored: &Desired, volume: &str) -> Option<Deployed> {
+    let mut found: Option<Deployed> = None;
+    for service in stored.services.values() {
+        for target in writable_targets(service, volume) {
+            let found = found.get_or_insert_default();
+            let has_copies = service.files.get(target).is_some_and(|it| it.is_directory);
+            found.hides_image |= has_copies;
+            for (path, file) in &service.files {
+                // Up to 0.4.0, the files were writable mounts.
+                if let Some(name) = path.strip_prefix(&format!("{target}/"))
+                    && if has_copies { file.is_copy } else { file.writable }
+                {
+                    found.files.insert(name.to_owned(), file.clone());
+                }
+            }
+        }
+    }
+    found
+}
+
+fn writable_targets<'a>(service: &'a Service, volume: &str) -> Vec<&'a String> {
+    let mounts = service.mounts.iter().filter(|(_, it)| it.volume == volume && !it.read_only);
+    mounts.map(|(target, _)| target).collect()
+}
+
+/// The local files, but with SQLite databases as they were first deployed: a database that gets another one's journal, or
+/// keeps its journal while it is replaced, is corrupt.
+pub(crate) fn without_local_databases(mut local: Files, deployed: Files) -> Files {
+    let is_database = |name: &str, file: &File| {
+        file.content.starts_with(b"SQLite format 3\0")
+            || ["-journal", "-shm", "-wal"].iter().any(|suffix| name.ends_with(suffix))
+    };
+    local.retain(|name, file| !is_database(name, file));
+    local.extend(deployed.into_iter().filter(|(name, file)| is_database(name, file)));
+    local
+}
+
+/// Only a job that may write to a volume copies files into it, so the services that read them start after one.
+pub(crate) fn order_readers(desired: &mut Desired) {
+    let mut writers = BTreeMap::new();
+    for (name, service) in desired.services.iter().filter(|(_, it)| it.replicas > 0) {
+        for (target, mount) in service.mounts.iter().filter(|(_, it)| !it.read_only) {
+            let prefix = format!("{target}/");
+            if service.files.iter().any(|(path, file)| file.is_copy && path.starts_with(&prefix)) {
+                writers.entry(mount.volume.clone()).or_insert((name.clone(), service.once));
+            }
+        }
+    }
+    for name in desired.order.clone() {
+        let service = &desired.services[&name];
+        let volumes = service.mounts.values().map(|mount| &mount.volume);
+        let read = volumes.filter(|volume| writable_targets(service, volume).is_empty());
+        for (writer, once) in Vec::from_iter(read.filter_map(|volume| writers.get(volume))) {
+            if with_dependencies(desired, writer).contains(&name) {
+                continue;
+            }
+            let condition = if *once { Condition::Completed } else { Condition::Started };
+            let dependency = Dependency { condition, required: false, restart: false };
+            if let Some(service) = desired.services.get_mut(&name) {
+                service.depends_on.entry(writer.clone()).or_insert(dependency);
+            }
+            // The writer and its dependencies move before the reader.
+            let first = with_dependencies(desired, writer);
+            let at = desired.order.iter().position(|it| *it == name).unwrap_or(0);
+            desired.order[at..].sort_by_key(|it| !first.contains(it));
+        }
+    }
+}
+
+fn with_dependencies(desired: &Desired, name: &str) -> BTreeSet<String> {
+    let (mut found, mut pending) = (BTreeSet::new(), vec![name]);
+    while let Some(name) = pending.pop() {
+        if found.insert(name.to_owned()) {
+            let service = desired.services.get(name).into_iter();
+            pending.extend(service.flat_map(|it| it.depends_on.keys()).map(String::as_str));
+        }
+    }
+    found
+}
