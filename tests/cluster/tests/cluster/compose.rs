@@ -6,7 +6,8 @@ use cluster_tests::{DOMAIN, Platform, on_platform, until};
 use crate::examples::{Example, configure_git};
 use crate::images::{Docker, archive};
 
-const DOCKERFILE: &str = "FROM scratch\nCOPY test-apps /bin/\nENTRYPOINT [\"/bin/test-apps\"]\n";
+pub(crate) const DOCKERFILE: &str =
+    "FROM scratch\nCOPY test-apps /bin/\nENTRYPOINT [\"/bin/test-apps\"]\n";
 
 const STACK: &str = r#"
 services:

@@ -89,6 +89,7 @@ fn a_backup_and_an_export_of_1e8f4147_restore() {
     on_restored_cluster("keysbackup", 1, &backup.to_string_lossy(), async |cluster| {
         let platform = &cluster.platform;
         check_secrets_and_project(platform).await?;
+        project_keeps_its_data(platform)?;
         platform.flynn(&["import", "--name", "imported", "--file", &export.to_string_lossy()])?;
         // An export leaves out write-only variables.
         check_shop(platform, "imported", &READABLE).await
@@ -238,6 +239,41 @@ async fn check_secrets_and_project(platform: &Platform) -> anyhow::Result<()> {
     until_file(platform, "stack-web", "/etc/app.conf", "first revision\n").await?;
     until_file(platform, "stack-web", "/uploads/note", "from the project\n").await?;
     until_variables(platform, "stack-web", &["PASSWORD=project secret"]).await
+}
+
+/// The project of 1e8f4147 gets another image and a writable directory.
+fn project_keeps_its_data(platform: &Platform) -> anyhow::Result<()> {
+    const PROJECT: &str = "
+services:
+  web:
+    build: .
+    command: webapp
+    restart: always
+    environment: {PORT: 8080, PASSWORD: project secret}
+    ports: ['8080:8080']
+    volumes: ['uploads:/uploads', './conf:/conf']
+volumes: {uploads: {}}";
+    configure_git(platform)?;
+    let source = Example::with_app_name(platform, "dockerfile", "source")?;
+    let path = |name: &str| source.dir().join(name);
+    std::fs::copy(cluster_tests::binaries()?.join("test-apps"), path("test-apps"))?;
+    std::fs::create_dir(path("conf"))?;
+    for (name, text) in [
+        ("Dockerfile", crate::compose::DOCKERFILE),
+        (".dockerignore", "*\n!test-apps\n"),
+        ("compose.yaml", PROJECT),
+        ("conf/app.conf", "third revision"),
+    ] {
+        std::fs::write(path(name), text)?;
+    }
+    source.flynn(platform, &["compose", "-p", "stack", "up", "--yes"])?;
+    for (file, text) in
+        [("/uploads/note", "from the project"), ("/conf/app.conf", "third revision")]
+    {
+        let read = ["-a", "stack-web", "exec", "web", "--", "/bin/test-apps", "read", file];
+        ensure!(platform.flynn(&read)?.contains(text), "{file}");
+    }
+    Ok(())
 }
 
 /// The variables, rows and files of the app `shop` of 1e8f4147, or of a copy.
