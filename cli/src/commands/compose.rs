@@ -1,13 +1,18 @@
 //! `flynn compose`: runs a compose project as a group of apps.
 
 pub(super) mod apply;
+mod config;
 pub(crate) mod git;
+mod jobs;
 pub(super) mod project;
 mod restore;
 mod status;
 
 use clap::Subcommand;
-use controller_api::{ClientError, ComposeAction, ComposeDomain, ComposeRequest, ComposeSource};
+use controller_api::{
+    ClientError, ComposeAction, ComposeDomain, ComposeGoal, ComposeRequest, ComposeSelection,
+    ComposeSource,
+};
 
 use self::apply::{Change, Deletion, RunArgs};
 use self::project::{FileArgs, Location};
@@ -43,8 +48,15 @@ enum Action {
         run: RunArgs,
         /// Repository that the cluster fetches and deploys, optionally with a branch, tag or commit
         /// after #. With -, stdin has the URL
-        #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans"])]
+        #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate"])]
         git: Option<String>,
+        #[command(flatten)]
+        selection: SelectionArgs,
+        /// Afterwards, restart the services that have not changed
+        #[arg(long, conflicts_with = "detach")]
+        force_recreate: bool,
+        #[command(flatten)]
+        _docker: DockerArgs,
     },
     /// Show what `up` would change
     Plan {
@@ -52,6 +64,8 @@ enum Action {
         source: SourceArgs,
         #[command(flatten)]
         update: UpdateArgs,
+        #[command(flatten)]
+        selection: SelectionArgs,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -74,11 +88,42 @@ enum Action {
         #[command(flatten)]
         options: log::merged::Args,
     },
+    /// Run a one-off job of a service, also before the first `up`
+    #[command(override_usage = "flynn compose run [options] <service> [<command> [<argument>...]]")]
+    Run(jobs::RunArgs),
+    /// Run a command inside a service's running job
+    #[command(
+        override_usage = "flynn compose exec [options] <service> [<command> [<argument>...]]"
+    )]
+    Exec(jobs::ExecArgs),
+    /// Replace the jobs of services, without reading the files
+    Restart {
+        /// Services to restart (default: all)
+        #[arg(value_name = "service")]
+        services: Vec<String>,
+    },
+    /// Stop services until the next `up`
+    Stop {
+        /// Services to stop (default: all)
+        #[arg(value_name = "service")]
+        services: Vec<String>,
+    },
+    /// Pull the images of services for the next `up`
+    Pull {
+        /// Services whose images to pull (default: all)
+        #[arg(value_name = "service")]
+        services: Vec<String>,
+    },
+    /// Print the project's files after merging and interpolation
+    Config(config::Args),
     /// Stop all services and keep their data
     Down {
         /// Also delete the project with its apps, volumes and databases
         #[arg(short, long)]
         volumes: bool,
+        /// No effect: services that have left the project are stopped too
+        #[arg(long = "remove-orphans")]
+        _remove_orphans: bool,
         #[command(flatten)]
         run: RunArgs,
     },
@@ -111,6 +156,35 @@ enum Action {
     },
 }
 
+#[derive(Debug, clap::Args)]
+struct SelectionArgs {
+    /// Change only these services and those that they depend on (default: all)
+    #[arg(value_name = "service", conflicts_with = "remove_orphans")]
+    services: Vec<String>,
+    /// Leave out the services that they depend on
+    #[arg(long, requires = "services")]
+    no_deps: bool,
+}
+
+impl SelectionArgs {
+    fn into_selection(self) -> Option<ComposeSelection> {
+        let (services, no_deps) = (self.services.into_iter().collect(), self.no_deps);
+        Some(ComposeSelection { services, no_deps, goal: None })
+            .filter(|it| !it.services.is_empty())
+    }
+}
+
+/// Options of Docker's `up` that scripts pass routinely.
+#[derive(Debug, clap::Args)]
+struct DockerArgs {
+    /// No effect: an image is built whenever its context has changed
+    #[arg(long)]
+    build: bool,
+    /// No effect: without --detach, the command waits until the services are up
+    #[arg(long)]
+    wait: bool,
+}
+
 /// What a project is deployed from.
 #[derive(Debug, clap::Args)]
 struct SourceArgs {
@@ -135,7 +209,7 @@ pub(super) struct PlacementArgs {
     managed: Vec<String>,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Debug, Default, clap::Args)]
 pub(super) struct UpdateArgs {
     /// Pull and build all images again
     #[arg(long, value_name = "policy", num_args = 0..=1, default_missing_value = "always", value_parser = ["always", "missing"])]
@@ -192,20 +266,57 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::Up { source, git: Some(url), run, .. } => {
             git::up(name, source.into_source(files), &url, &run, context).await
         }
-        Action::Up { source, update, run, git: None } => {
-            let change = locate(source.into_source(files))?.read(&update, environment)?;
-            change.apply(&run, context).await
+        Action::Up { source, update, run, git: None, selection, force_recreate, .. } => {
+            let location = locate(source.into_source(files))?;
+            let (project, change) = (location.name.clone(), location.read(&update, environment)?);
+            let mut change = change.select(selection.into_selection());
+            let unchanged =
+                if force_recreate { change.unchanged(context).await? } else { Vec::new() };
+            change.apply(&run, context).await?;
+            if unchanged.is_empty() {
+                Ok(())
+            } else {
+                jobs::restart(&project, &unchanged, context).await
+            }
         }
-        Action::Plan { source, update, json } => {
+        Action::Plan { source, update, selection, json } => {
             let change = locate(source.into_source(files))?.read(&update, environment)?;
-            change.show(json, context).await
+            change.select(selection.into_selection()).show(json, context).await
+        }
+        Action::Run(args) => {
+            let location = locate(files.add_to(ComposeSource::default()))?;
+            Box::pin(jobs::run(location.read(&UpdateArgs::default(), environment)?, args, context))
+                .await
+        }
+        Action::Exec(args) => jobs::exec(&current()?, args, context).await,
+        Action::Restart { services } => jobs::restart(&current()?, &services, context).await,
+        Action::Stop { services } => {
+            let selection =
+                ComposeSelection { services: services.into_iter().collect(), ..Default::default() };
+            let change = Change::new(
+                current()?,
+                ComposeRequest::new(ComposeAction::Down),
+                Deletion::Nothing,
+            );
+            change.select(Some(selection)).apply_quietly(context).await.map(drop)
+        }
+        Action::Pull { services } => {
+            let update = UpdateArgs { pull: Some("always".to_owned()), ..UpdateArgs::default() };
+            let change =
+                locate(files.add_to(ComposeSource::default()))?.read(&update, environment)?;
+            let (services, goal) = (services.into_iter().collect(), Some(ComposeGoal::Images));
+            let selection = ComposeSelection { services, no_deps: true, goal };
+            change.select(Some(selection)).apply_quietly(context).await.map(drop)
+        }
+        Action::Config(args) => {
+            config::run(&locate(files.add_to(ComposeSource::default()))?, &args, context)
         }
         Action::Link { source, remote } => {
             let source = source.into_source(files);
             let name = name.clone().map_or_else(|| locate(source.clone()).map(|it| it.name), Ok)?;
             git::link(&name, source, &remote, context).await
         }
-        Action::Down { volumes, run } => {
+        Action::Down { volumes, run, .. } => {
             let request = ComposeRequest::new(ComposeAction::Down);
             let deletion = if volumes { Deletion::All } else { Deletion::Nothing };
             Change::new(current()?, request, deletion).apply(&run, context).await

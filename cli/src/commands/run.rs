@@ -1,5 +1,6 @@
 //! `flynn run`: runs a one-off job with the app's code and environment.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use controller_api::{NewJob, NewRun, Release, short_id};
@@ -61,6 +62,9 @@ pub struct Args {
         allow_hyphen_values = true
     )]
     command: Vec<String>,
+    /// Additional variables, from `flynn compose run`.
+    #[arg(skip)]
+    pub(crate) env: BTreeMap<String, String>,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -172,6 +176,7 @@ pub fn new_job(
     let mut job = NewJob {
         release: release.id.clone(),
         release_env: true,
+        env: args.env.clone(),
         disable_log: !args.detached && !args.enable_log,
         // Older controllers read these fields.
         entrypoint: command.iter().take(1).cloned().collect(),

@@ -359,3 +359,52 @@ volumes:
     let imported = setup.succeeds("import -q -r -f e.tar -n second").await;
     assert!(imported.err.contains("route shop.test was not added"), "{imported:?}");
 }
+
+#[tokio::test]
+async fn single_services_are_pulled_started_restarted_and_stopped() {
+    let setup = Setup::with_shop().await;
+    let counts = async || {
+        let services = setup.cluster.api().compose_project("shop").await.unwrap().services;
+        Vec::from_iter(services.iter().map(|it| it.jobs.desired))
+    };
+    setup.succeeds("compose pull").await;
+    assert_eq!((counts().await, setup.builder.built().len()), (vec![0, 0], 2));
+    setup.fails("compose up -y shop", "no service \"shop\": use one of store, web").await;
+    setup.succeeds("compose up -y --build --wait --no-deps web").await;
+    assert_eq!(counts().await, [0, 1]);
+    setup.succeeds("compose up -y web").await;
+    assert_eq!((counts().await, setup.builder.built().len()), (vec![1, 1], 2));
+    assert!(setup.cluster.api().compose_project("shop").await.unwrap().revisions.is_empty());
+    setup.succeeds("compose stop store").await;
+    assert_eq!(counts().await, [0, 1]);
+    assert!(setup.succeeds("compose restart store").await.err.contains("store is not running"));
+    setup.fails("compose exec -T nothing ls -l", "has no service \"nothing\"").await;
+    setup.succeeds("compose up -y").await;
+    assert_eq!(counts().await, [1, 1]);
+}
+
+#[tokio::test]
+async fn run_works_before_the_first_up_and_starts_only_dependencies() {
+    let setup = Setup::with_shop().await;
+    setup.succeeds("compose run --rm -d -e MODE=setup web install --force").await;
+    let services = setup.cluster.api().compose_project("shop").await.unwrap().services;
+    assert_eq!(Vec::from_iter(services.iter().map(|it| it.jobs.desired)), [1, 0]);
+    let config = setup.cluster.host.jobs().pop().unwrap()["config"].take();
+    assert!(config["args"].to_string().ends_with(r#""install","--force"]"#), "{config}");
+    assert_eq!(
+        [&config["env"]["MODE"], &config["env"]["GREETING"]],
+        [&json!("setup"), &json!("hello")]
+    );
+    setup.succeeds("compose up -y").await;
+    let services = setup.cluster.api().compose_project("shop").await.unwrap().services;
+    assert!(services.iter().all(|it| it.jobs.desired == 1), "{services:?}");
+}
+
+#[tokio::test]
+async fn config_prints_the_interpolated_files() {
+    let mut setup = Setup::with_shop().await;
+    setup.export("GREETING", "5$");
+    let config = setup.json("compose config").await;
+    assert!(config["services"]["web"]["environment"].to_string().contains("5$$"), "{config}");
+    assert_eq!(setup.succeeds("compose config --services").await.out, "store\nweb\n");
+}

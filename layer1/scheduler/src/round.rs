@@ -222,9 +222,14 @@ impl<C: Cluster> Scheduler<C> {
             states.push(JobState::Starting);
         }
         for state in states {
-            let Some(record) = records::record_of(active, key, known.as_ref(), state) else {
+            let Some(mut record) = records::record_of(active, key, known.as_ref(), state) else {
                 return;
             };
+            let completed = state == JobState::Down
+                && known.is_some()
+                && reported != Some(JobState::Stopping)
+                && view.has_completed(active, key);
+            record.completed = completed;
             if let Err(error) = self.cluster.record(&record).await {
                 tracing::warn!(job = %id, %state, %error, "cannot record the job's state, retrying");
                 return;
@@ -234,7 +239,9 @@ impl<C: Cluster> Scheduler<C> {
                 let restarts_on_host = view.restarts_on_host(active, reported, wall);
                 let was_wanted =
                     known.is_some() && reported != Some(JobState::Stopping) && !restarts_on_host;
-                if was_wanted && records::is_formation_job(&active.job) {
+                if completed {
+                    view.reduce_count(key, &records::process_type(&active.job));
+                } else if was_wanted && records::is_formation_job(&active.job) {
                     self.remember_to_retry(active, key, known.as_ref(), now);
                 }
                 view.recorded.remove(id);

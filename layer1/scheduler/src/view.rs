@@ -282,6 +282,22 @@ impl View {
         })
     }
 
+    /// Whether a job has exited by itself with status 0, and its process type does not replace such jobs.
+    pub(crate) fn has_completed(&self, active: &ActiveJob, key: &FormationKey) -> bool {
+        let release = self.formations.get(key).and_then(|formation| formation.release.as_ref());
+        active.exit_status == Some(0)
+            && !active.force_stop
+            && records::is_formation_job(&active.job)
+            && release.is_some_and(|it| it.completes(records::process_type(&active.job).as_str()))
+    }
+
+    /// Follows the controller, which has reduced the count because a job has completed.
+    pub(crate) fn reduce_count(&mut self, key: &FormationKey, name: &ProcessName) {
+        if let Some(process) = self.desired.get_mut(key).and_then(|it| it.processes.get_mut(name)) {
+            process.count = process.count.saturating_sub(1);
+        }
+    }
+
     /// Whether an ended job is about to be restarted by its host.
     pub(crate) fn restarts_on_host(
         &self,

@@ -5,6 +5,7 @@ use std::io::Write;
 use compose_client::{Output, Project, render_plan, render_refusals, render_urls};
 use controller_api::{
     ComposeAction, ComposeChangeKind, ComposeOperation, ComposePlan, ComposeRequest,
+    ComposeSelection,
 };
 use kit_terminal::printable;
 
@@ -65,6 +66,39 @@ impl Change {
 
     pub(super) fn with_contexts(self, project: Project) -> Self {
         Self { contexts: Some(project), ..self }
+    }
+
+    pub(super) fn select(mut self, selection: Option<ComposeSelection>) -> Self {
+        self.request.selection = selection;
+        self
+    }
+
+    /// The services that the request would leave as they are.
+    pub(super) async fn unchanged(&mut self, context: &Context<'_>) -> Result<Vec<String>> {
+        let services = self.plan(&context.controller()?).await?.services.into_iter();
+        Ok(services
+            .filter(|it| it.kind == ComposeChangeKind::Unchanged)
+            .map(|it| it.service)
+            .collect())
+    }
+
+    /// For a request that needs no confirmation. It prints only to stderr, and returns the project's name.
+    pub(super) async fn apply_quietly(mut self, context: &mut Context<'_>) -> Result<String> {
+        let controller = context.controller()?;
+        let plan = self.plan(&controller).await?;
+        check(&plan)?;
+        if !plan.has_changes() {
+            return Ok(self.name);
+        }
+        let progress = &mut Progress(context.streams.err);
+        if let Some(project) = &self.contexts {
+            project.upload(&controller, &plan, progress).await?;
+        }
+        self.request.digest = Some(plan.digest);
+        let operation =
+            controller.start_compose(&self.name, &self.request).await.map_err(failed)?;
+        let operation = compose_client::follow(&controller, operation, progress).await?;
+        operation.error.map_or(Ok(self.name), |error| Err(Error::msg(error)))
     }
 
     /// Prints the plan, and fails if it has refusals.

@@ -83,6 +83,14 @@ impl Location {
         Ok(Self { name, directory, options })
     }
 
+    pub(super) fn merge(
+        &self,
+        environment: &Environment,
+    ) -> Result<(compose_file::Project, compose_file::Node)> {
+        let variable = |name: &str| environment.variables.get(name).cloned();
+        Ok(compose_client::merge(&self.directory, &self.name, &self.options, &variable)?)
+    }
+
     /// Reads the project's files and packs its build contexts.
     pub(super) fn read(self, update: &UpdateArgs, environment: &Environment) -> Result<Change> {
         let options = ComposeSource { pull: update.pulls(), ..self.options };

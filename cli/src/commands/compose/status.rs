@@ -112,21 +112,30 @@ fn note_operation(project: &ComposeProject, context: &mut Context<'_>) -> Result
     ))
 }
 
+/// The services with these names, or else all.
+pub(super) async fn find(
+    name: &str,
+    wanted: &[String],
+    context: &Context<'_>,
+) -> Result<Vec<ComposeService>> {
+    let (_, ComposeProject { mut services, .. }) = fetch(name, context).await?;
+    let names: Vec<&str> = services.iter().map(|it| it.name.as_str()).collect();
+    if let Some(unknown) = wanted.iter().find(|it| !names.contains(&it.as_str())) {
+        return Err(Error::msg(format!("{name} has no service {unknown:?}"))
+            .hint(format!("it has {}", names.join(", "))));
+    }
+    services.retain(|it| wanted.is_empty() || wanted.contains(&it.name));
+    Ok(services)
+}
+
 pub(super) async fn logs(
     name: &str,
     wanted: &[String],
     options: &merged::Args,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let (controller, project) = fetch(name, context).await?;
-    let names: Vec<&str> = project.services.iter().map(|it| it.name.as_str()).collect();
-    if let Some(unknown) = wanted.iter().find(|it| !names.contains(&it.as_str())) {
-        return Err(Error::msg(format!("{name} has no service {unknown:?}"))
-            .hint(format!("it has {}", names.join(", "))));
-    }
-    let services =
-        project.services.iter().filter(|it| wanted.is_empty() || wanted.contains(&it.name));
-    let apps: Vec<_> = services.map(|it| (it.name.as_str(), it.app_id.as_str())).collect();
+    let (controller, services) = (context.controller()?, find(name, wanted, context).await?);
+    let apps: Vec<_> = services.iter().map(|it| (it.name.as_str(), it.app_id.as_str())).collect();
     merged::print(&controller, &apps, options, context).await
 }
 

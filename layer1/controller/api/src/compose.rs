@@ -136,11 +136,43 @@ pub struct ComposeRequest {
     /// The digest of the plan that was confirmed. If the plan is now another, nothing starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// Limits `up` or `down` to some services. Such an operation records no revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub selection: Option<ComposeSelection>,
+}
+
+/// The services that a compose operation changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ComposeSelection {
+    /// The default is all services.
+    pub services: BTreeSet<String>,
+    /// Whether `up` leaves out the services that they depend on.
+    pub no_deps: bool,
+    /// What `up` does in place of starting them.
+    pub goal: Option<ComposeGoal>,
+}
+
+text_enum! {
+    /// What an `up` does in place of starting the selected services.
+    ComposeGoal {
+        /// Only pulls their images. The next `up` deploys them.
+        Images = "images",
+        /// Gives them a release for one-off jobs, and starts their dependencies. Running services do not change.
+        Prepare = "prepare",
+    }
 }
 
 impl ComposeRequest {
     pub fn new(action: ComposeAction) -> Self {
-        Self { action, source: None, revision: None, delete: BTreeSet::new(), digest: None }
+        Self {
+            action,
+            source: None,
+            revision: None,
+            delete: BTreeSet::new(),
+            digest: None,
+            selection: None,
+        }
     }
 
     pub fn up(source: ComposeSource) -> Self {

@@ -25,6 +25,7 @@ mod build;
 mod build_deployment;
 mod client;
 mod cluster_key;
+mod completion;
 mod compose;
 mod compose_link;
 mod dashboard;
@@ -141,10 +142,10 @@ pub use client::{
 pub use cluster_key::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
 pub use compose::{
     ComposeAction, ComposeChange, ComposeChangeKind, ComposeDefinition, ComposeDeletion,
-    ComposeDomain, ComposeFile, ComposeImport, ComposeImportStart, ComposeMessage, ComposeOffer,
-    ComposeOperation, ComposePlan, ComposeProject, ComposeRequest, ComposeRevision, ComposeService,
-    ComposeServiceKind, ComposeSource, ComposeStep, DeletedComposeProject, MAX_COMPOSE_REQUEST,
-    Template,
+    ComposeDomain, ComposeFile, ComposeGoal, ComposeImport, ComposeImportStart, ComposeMessage,
+    ComposeOffer, ComposeOperation, ComposePlan, ComposeProject, ComposeRequest, ComposeRevision,
+    ComposeSelection, ComposeService, ComposeServiceKind, ComposeSource, ComposeStep,
+    DeletedComposeProject, MAX_COMPOSE_REQUEST, Template,
 };
 pub use compose_link::{ComposeLink, META_COMPOSE_LINK};
 pub use dashboard::{

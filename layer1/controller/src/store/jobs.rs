@@ -102,6 +102,7 @@ pub(super) fn from_row(row: &Row) -> Result<Job> {
         volumes: rows::json(row, "volumes")?,
         meta: rows::json(row, "meta")?,
         exit_status: row.try_get("exit_status")?,
+        completed: false,
         host_error: row.try_get("host_error")?,
         run_at: rows::maybe_time(row, "run_at")?,
         restarts: row.try_get("restarts")?,

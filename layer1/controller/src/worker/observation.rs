@@ -82,11 +82,14 @@ pub(super) async fn draining(
 }
 
 pub(super) fn observe(job: JobHistory, release: &Release, ages: &mut Ages) -> ObservedJob {
+    // A job that has done its work has reduced the count.
+    let is_expected =
+        job.stop_requested || job.exit_status == Some(0) && release.completes(&job.process_type);
     let phase = match job.state {
         JobState::Pending | JobState::Blocked => JobPhase::Pending,
         JobState::Starting => JobPhase::Starting,
         JobState::Up => JobPhase::Up,
-        JobState::Down | JobState::Crashed | JobState::Failed if !job.stop_requested => {
+        JobState::Down | JobState::Crashed | JobState::Failed if !is_expected => {
             let exit = JobExit {
                 host_error: job.host_error.as_deref(),
                 exit_status: job.exit_status,

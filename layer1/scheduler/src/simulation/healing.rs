@@ -162,3 +162,23 @@ async fn scaling_up_does_not_wait_for_a_job_that_finishes_its_requests() {
     assert_eq!(world.hosts.values().map(|host| host.jobs.len()).sum::<usize>(), 4);
     assert_eq!(Vec::from_iter(world.drains.values().copied()), [Duration::from_secs(300)]);
 }
+
+#[tokio::test]
+async fn only_a_job_that_exits_by_itself_completes() {
+    for (status, force_stop, completes) in [(0, false, true), (0, true, false), (1, false, false)] {
+        let cluster = Simulated::new(&["a"], 1, 0);
+        cluster.world().edit_formation = |formation| {
+            formation.release.as_mut().expect("a release").set_completes("web", true);
+        };
+        let mut scheduler = cluster.scheduler();
+        cluster.run(&mut scheduler, 4).await;
+        for active in running(&mut cluster.world()) {
+            (active.status, active.exit_status) = (JobStatus::Done, Some(status));
+            active.force_stop = force_stop;
+        }
+        cluster.run(&mut scheduler, 1).await;
+        let world = cluster.world();
+        assert_eq!(world.recorded.values().any(|job| job.completed), completes);
+        assert!(!completes || world.recorded.len() == 1, "it is not replaced");
+    }
+}

@@ -11,7 +11,7 @@ mod render;
 
 pub use directory::Directory;
 pub use follow::follow;
-pub use project::{Project, project_name, read};
+pub use project::{Project, merge, project_name, read};
 pub use render::{render_plan, render_refusals, render_urls};
 
 /// Where progress is shown.

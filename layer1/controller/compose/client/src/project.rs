@@ -83,6 +83,17 @@ pub fn project_name(
     model.map(|model| model.name).map_err(|errors| invalid(&errors))
 }
 
+/// The project's model, and the merged tree of its files.
+pub fn merge(
+    directory: &Directory,
+    name: &str,
+    source: &ComposeSource,
+    variable: &dyn Fn(&str) -> Option<String>,
+) -> Result<(compose_file::Project, compose_file::Node), Error> {
+    let options = options(directory, Some(name), source);
+    compose_file::merge(&Disk { directory, variable }, &options).map_err(|errors| invalid(&errors))
+}
+
 fn options(directory: &Directory, name: Option<&str>, source: &ComposeSource) -> Options {
     Options {
         files: source.compose_files.clone(),

@@ -23,7 +23,7 @@ mod yaml;
 
 pub use content::{Content, MAX_MOUNT_ENTRIES, collect, read_content};
 pub use diagnostic::{Diagnostic, Errors, Location};
-pub use load::{DEFAULT_FILES, Options, load};
+pub use load::{DEFAULT_FILES, Options, load, merge};
 pub use model::*;
 pub use node::{Node, Value};
 pub use path::ProjectPath;

@@ -33,6 +33,21 @@ pub struct Options {
 
 /// Loads a project, or returns all its errors.
 pub fn load(source: &dyn Source, options: &Options) -> Result<Project, Errors> {
+    load_with(source, options, |_| {})
+}
+
+/// Like [`load`], and also returns the tree of all files after interpolation and merging.
+pub fn merge(source: &dyn Source, options: &Options) -> Result<(Project, Node), Errors> {
+    let mut tree = Node::default();
+    let project = load_with(source, options, |merged| tree.clone_from(merged))?;
+    Ok((project, tree))
+}
+
+fn load_with(
+    source: &dyn Source,
+    options: &Options,
+    inspect: impl FnOnce(&Node),
+) -> Result<Project, Errors> {
     let report = Report::default();
     let mut loader = Loader { source, report, including: Vec::new(), is_incomplete: false };
     let root = ProjectPath::default();
@@ -77,6 +92,7 @@ pub fn load(source: &dyn Source, options: &Options) -> Result<Project, Errors> {
             let message = "the project has no services: define them below the key \"services\"";
             report.error(&Location::new(first, 0), message);
         }
+        inspect(&tree);
         project = decode::decode_project(tree, &profiles, source, &lookup, &mut report);
     }
     let registry_auth = lookup("BUILD_REGISTRY_AUTH");

@@ -84,6 +84,10 @@ pub struct Process {
     pub stop_signal: Option<String>,
     pub stop_timeout_seconds: Option<u64>,
     pub health_check: Option<HealthCheck>,
+    /// Whether a job that exits with status 0 is not replaced. `None` for a service from before this field, which is
+    /// always restarted until its file states otherwise.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub completes: Option<bool>,
 }
 
 /// Fields that are `None` have the image's value, or else Docker's default.

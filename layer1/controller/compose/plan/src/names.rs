@@ -25,7 +25,7 @@ fn slug(text: &str, separator: &str) -> String {
     words(text).collect::<Vec<_>>().join(separator)
 }
 
-pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
+fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty())
 }
 

@@ -1,31 +1,11 @@
-//! Which services run once, and the order in which services are deployed.
+//! What happens when a service exits, and the order in which services are deployed.
 
 use std::collections::BTreeSet;
 
 use compose_file::Condition as Written;
 
-use crate::{Condition, Context, Dependency, Desired, managed, names};
+use crate::{Condition, Context, Dependency, Desired, Service};
 
-/// Words in the names of services that exit when their work is done.
-const TASK_WORDS: [&str; 14] = [
-    "bootstrap",
-    "createbucket",
-    "createbuckets",
-    "init",
-    "initdb",
-    "initializer",
-    "migrate",
-    "migration",
-    "migrations",
-    "migrator",
-    "permissions",
-    "seed",
-    "seeder",
-    "setup",
-];
-/// Words in the names of services that keep running without a port.
-const DAEMON_WORDS: [&str; 9] =
-    ["beat", "celery", "consumer", "cron", "queue", "scheduler", "server", "sidekiq", "worker"];
 /// Words in the names and images of proxies, which usually resolve their upstreams only when they start.
 const PROXY_WORDS: [&str; 5] = ["haproxy", "nginx", "openresty", "proxy", "varnish"];
 
@@ -33,7 +13,7 @@ pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
     let services = &context.project.services;
     for (name, planned) in &mut desired.services {
         let service = &services[name];
-        planned.once = planned.replicas > 0 && runs_once(context, service);
+        set_lifecycle(context, service, planned);
         if planned.once && planned.replicas > 1 {
             planned.replicas = 1;
             let message = "a service that runs once has one job";
@@ -103,41 +83,28 @@ fn sort(context: &Context<'_>) -> Vec<String> {
     order
 }
 
-/// Compose has no key for this. A wrong guess fails the operation either way: a task that is run as a service exits,
-/// and a service that is run as a task never does. So a guess needs several signs, and is reported.
-fn runs_once(context: &Context<'_>, service: &compose_file::Service) -> bool {
-    let (extension, place) =
-        (&context.extensions[service.name.as_str()], context.findings.key(service, "restart"));
-    let is_awaited = |condition| {
-        let mut others = context.project.services.values();
-        others
-            .any(|it| it.depends_on.get(&service.name).is_some_and(|it| it.condition == condition))
-    };
+/// As in Docker, `restart` decides whether a job that exits with status 0 is replaced. An operation waits for that exit
+/// only if the file states that it comes.
+fn set_lifecycle(context: &Context<'_>, service: &compose_file::Service, planned: &mut Service) {
+    let place = context.findings.key(service, "restart");
+    let is_awaited = context.project.services.values().any(|other| {
+        let dependency = other.depends_on.get(&service.name);
+        dependency.is_some_and(|it| it.condition == Written::CompletedSuccessfully)
+    });
     let policy = service.restart_condition.as_deref().or(service.restart.as_deref());
     let restarts_always = matches!(policy, Some("always" | "unless-stopped" | "any"));
     let never_restarts = matches!(policy, Some("no" | "none"));
-    let stated = extension.once.or(is_awaited(Written::CompletedSuccessfully).then_some(true));
-    let once = stated.unwrap_or_else(|| {
-        let name = service.name.to_ascii_lowercase();
-        let has_word = |list: &[&str]| names::words(&name).any(|word| list.contains(&word));
-        let has_command = service.command.is_some() || service.entrypoint.is_some();
-        let is_script = never_restarts && has_command && !managed::is_database_image(service);
-        let is_task = (has_word(&TASK_WORDS) || is_script) && !has_word(&DAEMON_WORDS);
-        let serves = !service.ports.is_empty()
-            || !service.expose.is_empty()
-            || !extension.domains.is_empty()
-            || !extension.ports.is_empty()
-            || context.options.domains.iter().any(|domain| domain.service == service.name)
-            || is_awaited(Written::Healthy);
-        is_task && !serves && !restarts_always
-    });
-    if once && stated.is_none() {
-        place.note("it runs once and must exit; if it keeps running, add `x-flynn: {once: false}`");
-    } else if once && policy.is_some() && !never_restarts {
+    // Earlier versions guessed from the name. Their services must neither run again nor restart for that alone.
+    let earlier =
+        context.stored.services.get(&service.name).filter(|it| it.process.completes.is_none());
+    let was_guessed = earlier.is_some_and(|it| it.once) && !restarts_always;
+    let stated = context.extensions[service.name.as_str()].once;
+    planned.once = planned.replicas > 0 && stated.unwrap_or(is_awaited || was_guessed);
+    let keeps_earlier = earlier.is_some() && (planned.once || restarts_always || policy.is_none());
+    planned.process.completes = (!keeps_earlier).then_some(!restarts_always);
+    if planned.once && policy.is_some() && !never_restarts {
         place.note("it runs once and is not restarted; if it fails, deploy the project again");
-    } else if stated.is_none() && policy.is_some() && !restarts_always {
-        place
-            .note("it is restarted whenever it exits; to run it once, add `x-flynn: {once: true}`");
+    } else if !planned.once && never_restarts {
+        place.note("it is restarted if it fails; to run it only once, add `x-flynn: {once: true}`");
     }
-    once
 }

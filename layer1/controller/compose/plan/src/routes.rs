@@ -39,6 +39,37 @@ pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
     for (name, planned) in &mut desired.services {
         publish(context, &context.project.services[name], planned, &claims, &mut taken);
     }
+    advise(context, desired);
+}
+
+/// Many files expect a proxy on the host, or bring their own.
+fn advise(context: &Context<'_>, desired: &Desired) {
+    let has_url =
+        |service: &Service| service.routes.iter().any(|it| matches!(it, Route::Http { .. }));
+    let project_has_url = desired.services.values().any(has_url);
+    for (name, planned) in &desired.services {
+        let service = &context.project.services[name];
+        let place = context.findings.key(service, "ports");
+        let mut ports = service.ports.iter().chain(&service.expose);
+        let is_routed = |it: &Route| matches!(it, Route::Http { port: 80, .. });
+        if planned.routes.iter().any(is_routed) && ports.clone().any(|it| it.target == 443) {
+            place.note(
+                "the router terminates TLS and sends HTTP to port 80; if this service redirects that to HTTPS, \
+                 route the domain to the service behind it with `--domain SERVICE`",
+            );
+        }
+        let stated = &context.extensions[name.as_str()].ports;
+        if !project_has_url
+            && !planned.once
+            && !managed::is_database_image(service)
+            && let Some(port) = ports.find(|it| speaks_http(it) && !stated.contains_key(&it.target))
+        {
+            let port = port.target;
+            place.note(format!(
+                "the project has no URL; `--domain {name}:{port}` gives this service one"
+            ));
+        }
+    }
 }
 
 fn default_domain(context: &Context<'_>, service: &Service) -> String {

@@ -176,7 +176,7 @@ pub(crate) async fn add_in(
 }
 
 /// Changes the deployment's desired counts. The formations follow with its next steps.
-async fn defer(
+pub(crate) async fn defer(
     change: &mut Change<'_>,
     deployment: &Deployment,
     app: &AppId,

@@ -1,6 +1,7 @@
 //! Records of jobs: the scheduler writes them, everybody reads them. `run` starts one-off jobs.
 
 pub(crate) mod attached;
+mod completion;
 pub(crate) mod exec;
 pub(crate) mod fencing;
 pub(crate) mod host_call;
@@ -42,6 +43,9 @@ pub(crate) async fn put(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     fencing::check(&change, &headers).await?;
+    if job.completed {
+        completion::scale_down(&mut change, &job, &uuid).await?;
+    }
     let job = store::jobs::upsert(&change, job, &uuid).await?;
     let state = job.state.map_or("", JobState::as_str);
     change.announce(job.app.as_ref(), EventType::Job, &uuid, Op::Other, &job)?;

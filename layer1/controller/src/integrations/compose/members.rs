@@ -13,7 +13,7 @@ use crate::identity::auth::Caller;
 use crate::state::Controller;
 use crate::store::apps::Changes;
 use crate::store::change::Change;
-use crate::store::compose::ServiceState;
+use crate::store::compose::{ServiceState, Target};
 use crate::{apps, store};
 
 /// In seconds. Many images install or migrate their data before they listen.
@@ -29,12 +29,12 @@ pub(crate) fn in_order(desired: &Desired) -> Vec<(&String, &Service)> {
     desired.order.iter().filter_map(|name| desired.services.get_key_value(name)).collect()
 }
 
-/// The members that have no jobs in the desired state: databases, and services that are not in it.
-pub(crate) fn outside<'a>(
-    desired: &Desired,
-    members: &'a Members,
-) -> Vec<(&'a String, &'a Member)> {
-    members.iter().filter(|(name, _)| !desired.services.contains_key(*name)).collect()
+/// The members that have no jobs in the desired state: databases, and services that are not in it. Those that the
+/// operation does not touch are left out.
+pub(crate) fn outside<'a>(target: &Target, members: &'a Members) -> Vec<(&'a String, &'a Member)> {
+    let is_outside =
+        |name: &str| target.touches(name) && !target.desired.services.contains_key(name);
+    members.iter().filter(|(name, _)| is_outside(name)).collect()
 }
 
 /// Creates the service's app if it has none, and records what the service is. Returns whether the app is new.

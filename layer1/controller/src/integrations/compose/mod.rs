@@ -14,6 +14,7 @@ pub(crate) mod project;
 mod rehearsal;
 pub(crate) mod release;
 pub(crate) mod routes;
+mod selection;
 mod source;
 pub(crate) mod status;
 
@@ -200,7 +201,7 @@ async fn make_plan(
     request: ComposeRequest,
 ) -> Result<Planned> {
     check_fields(&request)?;
-    let ComposeRequest { action, source, revision, delete, .. } = request;
+    let ComposeRequest { action, source, revision, delete, selection, .. } = request;
     let client = controller.client().await?;
     let project = match action {
         ComposeAction::Up => Project::find(&client, caller, &name).await?,
@@ -252,6 +253,7 @@ async fn make_plan(
         (order.origin, settings.rollback_to) = (format!("revision {number}"), Some(number));
     }
     drop(client);
+    let rollback_to = settings.rollback_to;
     if let Some(source) = source {
         order.pull = source.pull;
         order.registry_auth = source.variables.get(REGISTRY_AUTH).cloned();
@@ -260,6 +262,12 @@ async fn make_plan(
         match source::target(controller, &members, source, &mut settings, &mut plan).await? {
             Some(target) => order.target = target,
             None => return Ok(Planned { plan, project, settings, order: None }),
+        }
+    }
+    if let Some(selection) = selection.filter(|_| plan.refusals.is_empty()) {
+        selection::apply(&controller.client().await?, &members, selection, &mut order).await?;
+        if order.target.is_images_only() {
+            settings.rollback_to = rollback_to;
         }
     }
     drop(members);

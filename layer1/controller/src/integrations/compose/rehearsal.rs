@@ -172,7 +172,7 @@ impl Rehearsal<'_, '_> {
     async fn stop(&mut self) -> Result<()> {
         let (order, members) = (self.order, std::mem::take(&mut self.members));
         let desired = &order.target.desired;
-        for (name, member) in outside(desired, &members) {
+        for (name, member) in outside(&order.target, &members) {
             self.change.give_way().await?;
             let is_running = member.is_scaled_up(self.change.tx()).await?;
             self.memory.0 += self.memory_of(member).await?;
@@ -180,7 +180,7 @@ impl Rehearsal<'_, '_> {
                 continue;
             }
             let owns_used_volume = desired.volumes.values().any(|it| it.owner == *name);
-            if !owns_used_volume && !order.target.inactive.contains(name) {
+            if !owns_used_volume {
                 let data = deletion::data(self.change.tx(), member).await?;
                 if order.delete.contains(name) {
                     let checked =
@@ -222,7 +222,8 @@ impl Rehearsal<'_, '_> {
             }
         }
         for only_remove in [true, false] {
-            for name in Vec::from_iter(self.members.keys().cloned()) {
+            let touched = self.members.keys().filter(|name| order.target.touches(name));
+            for name in Vec::from_iter(touched.cloned()) {
                 let savepoint = self.change.savepoint().await?;
                 let member = self.members.get_mut(&name).ok_or(Error::NotFound)?;
                 let change = &mut self.change;
@@ -272,6 +273,9 @@ impl Rehearsal<'_, '_> {
         let desired = &order.target.desired;
         let (mut sources, mut deployed) = (Vec::new(), BTreeSet::new());
         for (name, service) in in_order(desired) {
+            if !order.target.touches(name) {
+                continue;
+            }
             self.change.give_way().await?;
             let artifact = self.image(&members, name, service, &mut sources).await?;
             let Some(member) = members.get(name) else { continue };
@@ -402,6 +406,9 @@ impl Rehearsal<'_, '_> {
         let wanted = Vec::from_iter(members::names(desired).cloned());
         let others = self.changes.keys().filter(|name| !wanted.contains(name)).cloned();
         for service in Vec::from_iter(wanted.iter().cloned().chain(others)) {
+            if !self.order.target.touches(&service) {
+                continue;
+            }
             let (kind, details) =
                 self.changes.remove(&service).unwrap_or((Kind::Unchanged, Vec::new()));
             let app = (self.members.get(&service).map(|it| &it.app.name))

@@ -91,6 +91,7 @@ impl NewRelease<'_> {
             let timeout = service.process.stop_timeout_seconds.map(Duration::from_secs);
             process.set_stop_timeout(timeout).map_err(|it| Error::invalid(it.to_string()))?;
             release.set_run_settings(PROCESS_TYPE, &run_settings(&service.process));
+            release.set_completes(PROCESS_TYPE, service.process.completes == Some(true));
         }
         set_limits(&edits, &mut process);
         set_ports(&edits, &member.app.name, &mut process);

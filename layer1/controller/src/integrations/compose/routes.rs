@@ -55,7 +55,7 @@ pub(crate) async fn changes(
     target: &Target,
 ) -> Result<Vec<RouteChange>> {
     let mut changes = Vec::new();
-    for (name, member) in members {
+    for (name, member) in members.iter().filter(|(name, _)| target.touches(name)) {
         let mut add = |action, route| {
             changes.push(RouteChange { service: name.clone(), action, route });
         };

@@ -184,8 +184,16 @@ fn evaluate(
     for offer in planned.offers.into_iter().filter(|it| !it.accepted && it.obstacle.is_none()) {
         plan.offers.push(ComposeOffer { service: offer.service, provider: offer.provider });
     }
+    let is_known = |name: &String| facts.apps.contains_key(name);
+    if !facts.apps.is_empty()
+        && !project.services.keys().chain(&project.disabled_services).any(is_known)
+    {
+        let text = "the files have none of the project's services: if they are of another project with the same \
+             name, choose a name with -p";
+        plan.notes.push(message("", text));
+    }
     let (desired, inactive) = (planned.desired, project.disabled_services);
-    let target = Target { desired, artifacts: BTreeMap::new(), inactive };
+    let target = Target { desired, artifacts: BTreeMap::new(), inactive, partial: None };
     if let Some(text) = too_large(&target, settings) {
         plan.refusals.push(message("", text));
         return None;

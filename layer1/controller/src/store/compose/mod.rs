@@ -44,6 +44,17 @@ pub(crate) struct Target {
     pub(crate) artifacts: BTreeMap<String, ArtifactId>,
     /// The services of inactive profiles. They are still in the files, so they cannot be deleted.
     pub(crate) inactive: BTreeSet<String>,
+    /// No revision has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) partial: Option<Partial>,
+}
+
+/// The part of its target that an operation carries out.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Partial {
+    pub(crate) services: BTreeSet<String>,
+    /// The operation ends when they have their images.
+    pub(crate) images_only: bool,
 }
 
 /// What the project has done with one service.

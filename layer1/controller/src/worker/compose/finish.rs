@@ -38,7 +38,7 @@ impl Run<'_> {
 
     pub(super) async fn finish(&mut self, change: &Change<'_>, members: &Members) -> Result<Next> {
         match self.order.action {
-            _ if self.operation.report.error.is_some() => {}
+            _ if self.operation.report.error.is_some() || self.order.target.partial.is_some() => {}
             ComposeAction::Up | ComposeAction::Rollback => {
                 self.add_revision(change, members).await?
             }

@@ -23,6 +23,9 @@ impl Run<'_> {
         let desired = &self.order.target.desired;
         let (mut waits_for, mut earlier) = (Vec::new(), Vec::<(ArtifactSource, &String)>::new());
         for (name, service) in in_order(desired) {
+            if !self.order.target.touches(name) {
+                continue;
+            }
             self.service.clone_from(name);
             let source = image_source(service);
             let twin = earlier.iter().find(|(other, _)| *other == source).map(|(_, name)| *name);

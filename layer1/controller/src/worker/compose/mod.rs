@@ -233,6 +233,7 @@ impl<'a> Run<'a> {
         progress.stage = match progress.stage {
             _ if !progress.errors.is_empty() => Stage::Finish,
             Stage::Apps => Stage::Images,
+            Stage::Images if self.order.target.is_images_only() => Stage::Finish,
             Stage::Images => Stage::Stop,
             Stage::Stop if self.order.action == ComposeAction::Down => Stage::Delete,
             Stage::Stop => Stage::Databases,

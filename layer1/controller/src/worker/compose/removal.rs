@@ -27,9 +27,8 @@ impl Run<'_> {
         change: &mut Change<'_>,
         members: &mut Members,
     ) -> Result<Next> {
-        let desired = &self.order.target.desired;
         let mut unfinished = Vec::new();
-        for (name, member) in outside(desired, members) {
+        for (name, member) in outside(&self.order.target, members) {
             match self.status(name) {
                 Some(Status::Stopping { until }) => {
                     let has_jobs = store::compose::has_jobs(change.tx(), &member.id).await?;

@@ -38,6 +38,9 @@ impl Run<'_> {
     ) -> Result<Next> {
         let (desired, mut waits_for) = (&self.order.target.desired, BTreeMap::new());
         for (name, service) in in_order(desired) {
+            if !self.order.target.touches(name) {
+                continue;
+            }
             self.service.clone_from(name);
             let waiting = match self.status(name) {
                 None if !self.is_ending() && self.is_ready(service) => {
@@ -74,7 +77,8 @@ impl Run<'_> {
         service.depends_on.iter().all(|(name, dependency)| match self.status(name) {
             Some(Status::Done) => true,
             Some(Status::Failed { .. }) => !dependency.required,
-            Some(_) | None => false,
+            Some(_) => false,
+            None => !self.order.target.touches(name),
         })
     }
 

@@ -92,7 +92,7 @@ impl Run<'_> {
         let controller = self.controller();
         self.lock_project(change, members).await?;
         for only_remove in [true, false] {
-            for member in members.values_mut() {
+            for member in members.values_mut().filter(|it| target.touches(&it.name)) {
                 self.service.clone_from(&member.name);
                 members::set_names(
                     controller,

@@ -17,6 +17,7 @@ async fn a_service_of_an_inactive_profile_keeps_its_data_and_its_domain() {
     let request = ComposeRequest { delete: ["wiki".to_owned()].into(), ..up(yaml) };
     assert!(refusals(&world.plan(&request).await).contains("the project still uses it"));
     world.apply(&up(yaml)).await;
+    assert_eq!(world.counts().await["wiki"], 1, "it keeps running");
     world.apply(&ComposeRequest::up(active)).await;
     let routes = world.api().app_routes("shop-wiki").await.unwrap();
     assert_eq!(Vec::from_iter(routes.iter().map(|it| &it.domain)), ["wiki.example.com"]);
@@ -70,4 +71,24 @@ async fn a_template_does_not_take_over_another_project() {
     assert!(text.contains("was created from template ghost"), "{text}");
     let notes = plan(&up(yaml)).await.notes;
     assert!(notes.iter().any(|it| it.text.contains("created from template ghost")), "{notes:?}");
+}
+
+#[tokio::test]
+async fn a_completed_job_reduces_the_count_once_unless_its_service_restarts() {
+    let world = World::start().await;
+    let yaml =
+        "services: {task: {image: 'shop:1', scale: 2}, web: {image: 'shop:1', restart: always}}";
+    world.apply(&up(yaml)).await;
+    for app in ["shop-task", "shop-web"] {
+        let job = world.api().jobs(app).await.unwrap().remove(0);
+        let state = Some(controller_api::JobState::Down);
+        let job = controller_api::Job { state, exit_status: Some(0), completed: true, ..job };
+        for _ in 0..2 {
+            world
+                .put(&format!("/apps/{app}/jobs/x"), &serde_json::json!(job).to_string())
+                .await
+                .ok();
+        }
+    }
+    assert_eq!(Vec::from_iter(world.counts().await.into_values()), [1, 1]);
 }

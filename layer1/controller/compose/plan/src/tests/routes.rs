@@ -69,3 +69,13 @@ fn requested_domains_replace_the_default() {
         "a.example/ already has a route to a",
     );
 }
+
+#[test]
+fn a_route_is_offered_to_a_project_without_a_url() {
+    for keys in ["ports: ['127.0.0.1:8080:3000']", "expose: [3000]"] {
+        let plan = Case::new().accept(&format!("app: {{image: a, {keys}}}"));
+        super::assert_has(&plan.notes, "`--domain app:3000` gives this service one");
+    }
+    let plan = Case::new().accept("caddy: {image: caddy, ports: ['80:80', '443:443']}");
+    super::assert_has(&plan.notes, "the router terminates TLS");
+}

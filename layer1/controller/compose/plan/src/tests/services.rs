@@ -51,23 +51,30 @@ fn services_follow_their_dependencies() {
 }
 
 #[test]
-fn only_clear_signs_make_a_service_run_once() {
-    for (service, once) in [
-        ("fix: {image: a, restart: 'no', command: chown}", true),
-        ("db-migrate: {image: a, restart: on-failure}", true),
-        ("x: {image: a, x-flynn: {once: true}}", true),
-        ("seed: {image: a, scale: 0}", false),
-        ("tika: {image: a, restart: 'no'}", false),
-        ("worker: {image: a, restart: 'no', command: work}", false),
-        ("worker-migrations: {image: a}", false),
-        ("db: {image: redis, restart: 'no', command: redis-server}", false),
-        ("web: {image: a, restart: 'no', command: serve, ports: ['80:80']}", false),
-        ("setup: {image: a, restart: always}", false),
-        ("setup: {image: a, x-flynn: {once: false}}", false),
+fn restart_decides_what_completes_and_names_decide_nothing() {
+    for (service, once, completes) in [
+        ("migrate: {image: a}", false, true),
+        ("worker: {image: a, restart: 'no', command: work}", false, true),
+        ("x: {image: a, restart: on-failure}", false, true),
+        ("x: {image: a, x-flynn: {once: true}}", true, true),
+        ("setup: {image: a, restart: always}", false, false),
+        ("x: {image: a, deploy: {restart_policy: {condition: any}}}", false, false),
     ] {
-        let plan = Case::new().accept(service);
-        assert_eq!(plan.desired.services.values().any(|it| it.once), once, "{service}");
+        let (_, planned) = Case::new().accept(service).desired.services.pop_first().unwrap();
+        assert_eq!((planned.once, planned.process.completes), (once, Some(completes)), "{service}");
     }
+}
+
+#[test]
+fn services_of_earlier_versions_keep_their_lifecycle() {
+    let (mut case, services) = (Case::new(), "migrate: {image: a}\nweb: {image: a}");
+    case.deploy(services);
+    for (name, service) in &mut case.stored.services {
+        (service.once, service.process.completes) = (name == "migrate", None);
+    }
+    assert_eq!(case.accept(services).desired, case.stored);
+    let plan = case.accept("web: {image: a, restart: on-failure}");
+    assert_eq!(plan.desired.services["web"].process.completes, Some(true));
 }
 
 #[test]

@@ -1,0 +1,44 @@
+//! Reduces the count of a process type when the scheduler reports that one of its jobs has completed.
+
+use controller_api::{Job, JobState, ProcessCounts, ScaleRequest};
+use kit_ids::JobUuid;
+
+use crate::apps::formations::scaling::{self, Kind};
+use crate::error::{Result, optional};
+use crate::store;
+use crate::store::change::Change;
+use crate::store::scale_requests::ScaleOrigin;
+
+/// Must precede the update of the job's record, which tells a repeated report from the first.
+pub(super) async fn scale_down(change: &mut Change<'_>, job: &Job, uuid: &JobUuid) -> Result<()> {
+    let (Some(id), Some(release_id)) = (&job.app, &job.release) else { return Ok(()) };
+    let Some(app) = optional(store::apps::lock(change, id).await)? else { return Ok(()) };
+    let known = optional(store::jobs::find(change.tx(), uuid.as_str()).await)?;
+    let release = optional(store::releases::find(change.tx(), release_id.as_str()).await)?;
+    let is_first = known.and_then(|known| known.state).is_some_and(JobState::is_active);
+    let Some(release) = release.filter(|it| is_first && it.completes(&job.process_type)) else {
+        return Ok(());
+    };
+    let deployment = store::deployments::in_progress(change, id, release_id).await?;
+    // Otherwise the count belongs to another release, whose jobs have yet to run.
+    let wanted = deployment.as_ref().map_or(&app.release, |it| &it.new_release);
+    if wanted.as_ref() != Some(release_id) {
+        return Ok(());
+    }
+    let one_less = |counts: &ProcessCounts| {
+        let count = counts.get(&job.process_type)?.checked_sub(1)?;
+        Some(ScaleRequest::pending(Some([(job.process_type.clone(), count)].into()), None))
+    };
+    // A deployment's worker would follow its desired counts too late: the scheduler would replace the job first.
+    let formation = store::formations::find(change.tx(), id, release_id.as_str()).await?;
+    let Some(request) = formation.and_then(|it| one_less(&it.processes?)) else { return Ok(()) };
+    let step = deployment.as_ref().and_then(|it| it.id.as_ref());
+    let origin = step.map_or(ScaleOrigin::User, ScaleOrigin::Step);
+    scaling::add_in(change, id, &release, request, Kind::Scale, origin).await?;
+    if let Some(deployment) = &deployment
+        && let Some(request) = one_less(&store::deployments::desired_counts(deployment).processes)
+    {
+        scaling::defer(change, deployment, id, &release, request).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! Narrows an operation to the services that its request selects.
+
+use std::collections::BTreeSet;
+
+use compose_plan::Source;
+use controller_api::{ComposeAction, ComposeGoal, ComposeSelection};
+use kit_pg::GenericClient;
+
+use super::project::Members;
+use crate::error::{Error, Result};
+use crate::store::compose::operations::Order;
+use crate::store::compose::{Partial, Target};
+
+pub(super) async fn apply(
+    db: &impl GenericClient,
+    members: &Members,
+    selection: ComposeSelection,
+    order: &mut Order,
+) -> Result<()> {
+    let ComposeSelection { services: named, no_deps, goal } = selection;
+    let (action, target) = (order.action, &mut order.target);
+    if action == ComposeAction::Rollback || goal.is_some() && action != ComposeAction::Up {
+        return Err(Error::field("selection", format!("does not apply to {action} in this form")));
+    }
+    let desired = &mut target.desired;
+    let known: BTreeSet<&String> = match action == ComposeAction::Down {
+        true => members.keys().collect(),
+        false => desired.services.keys().chain(desired.databases.keys()).collect(),
+    };
+    if let Some(name) = named.iter().find(|name| !known.contains(name)) {
+        let hint = match target.inactive.contains(name) {
+            true => "select its profile with --profile".to_owned(),
+            false => format!(
+                "use one of {}",
+                Vec::from_iter(known.iter().map(|it| it.as_str())).join(", ")
+            ),
+        };
+        return Err(Error::invalid(format!("the project has no service {name:?}: {hint}")));
+    }
+    let mut services = match named.is_empty() {
+        true => known.into_iter().cloned().collect(),
+        false => named.clone(),
+    };
+    let images_only = goal == Some(ComposeGoal::Images);
+    if images_only {
+        let is_pulled = |it: &compose_plan::Service| matches!(it.source, Source::Image(_));
+        services.retain(|name| desired.services.get(name).is_some_and(is_pulled));
+    } else {
+        // A service comes after its dependencies.
+        for name in desired.order.iter().rev().filter(|_| !no_deps) {
+            if let Some(service) = desired.services.get(name).filter(|_| services.contains(name)) {
+                services.extend(service.depends_on.keys().cloned());
+            }
+        }
+        services.extend(desired.databases.keys().cloned());
+    }
+    if goal == Some(ComposeGoal::Prepare) {
+        for (name, service) in &mut desired.services {
+            let member = members.get(name);
+            let has_run = service.once && member.is_some_and(|it| it.state.deployed.is_some());
+            let is_running = match member {
+                Some(member) => member.is_scaled_up(db).await?,
+                None => false,
+            };
+            if is_running || has_run && named.contains(name) {
+                services.remove(name);
+            } else if named.contains(name) {
+                (service.replicas, service.once) = (0, false);
+            }
+        }
+    }
+    target.partial = Some(Partial { services, images_only });
+    Ok(())
+}
+
+impl Target {
+    /// Whether the operation may change the service. As in Docker, those of inactive profiles keep running.
+    pub(crate) fn touches(&self, service: &str) -> bool {
+        !self.inactive.contains(service)
+            && self.partial.as_ref().is_none_or(|it| it.services.contains(service))
+    }
+
+    pub(crate) fn is_images_only(&self) -> bool {
+        self.partial.as_ref().is_some_and(|it| it.images_only)
+    }
+}
