@@ -1,6 +1,6 @@
 services:
   web:
-    image: freshrss/freshrss:1.29.1-alpine
+    image: freshrss/freshrss:${VERSION}-alpine
     restart: always
     environment:
       CRON_MIN: "7,37"

@@ -1,6 +1,6 @@
 services:
   web:
-    image: ghost:6.47.0
+    image: ghost:${VERSION}
     restart: always
     environment:
       url: https://${DOMAIN}
@@ -18,7 +18,7 @@ services:
         condition: service_healthy
   # Ghost supports only MySQL 8, and managed databases run MariaDB.
   db:
-    image: mysql:8.0.44
+    image: mysql:8.4.11
     x-flynn:
       managed: false
     restart: always

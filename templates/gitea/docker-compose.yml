@@ -1,6 +1,6 @@
 services:
   web:
-    image: gitea/gitea:1.27.3
+    image: gitea/gitea:${VERSION}
     restart: always
     environment:
       GITEA__server__DOMAIN: ${DOMAIN}

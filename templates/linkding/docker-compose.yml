@@ -1,6 +1,6 @@
 services:
   web:
-    image: sissbruecker/linkding:1.47.0
+    image: sissbruecker/linkding:${VERSION}
     restart: always
     environment:
       LD_SUPERUSER_NAME: ${ADMIN_USER}

@@ -1,6 +1,6 @@
 services:
   web:
-    image: miniflux/miniflux:2.2.19
+    image: miniflux/miniflux:${VERSION}
     restart: always
     environment:
       BASE_URL: https://${DOMAIN}

@@ -1,6 +1,6 @@
 services:
   web:
-    image: n8nio/n8n:2.30.4
+    image: n8nio/n8n:${VERSION}
     restart: always
     environment:
       N8N_HOST: ${DOMAIN}

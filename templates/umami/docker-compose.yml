@@ -1,6 +1,6 @@
 services:
   web:
-    image: ghcr.io/umami-software/umami:3.5.0
+    image: ghcr.io/umami-software/umami:${VERSION}
     restart: always
     environment:
       DATABASE_URL: postgresql://umami:${DB_PASSWORD}@db:5432/umami
@@ -16,7 +16,7 @@ services:
         condition: service_healthy
   # Umami creates its administrator with a well-known password, and has no setting for another.
   setup:
-    image: ghcr.io/umami-software/umami:3.5.0
+    image: ghcr.io/umami-software/umami:${VERSION}
     restart: "no"
     x-flynn:
       once: true

@@ -1,6 +1,6 @@
 services:
   web:
-    image: louislam/uptime-kuma:2.4.0-slim
+    image: louislam/uptime-kuma:${VERSION}-slim
     restart: always
     environment:
       UPTIME_KUMA_DB_TYPE: sqlite

@@ -6,6 +6,7 @@ pub(crate) mod git;
 mod jobs;
 pub(super) mod project;
 mod restore;
+mod source;
 mod status;
 
 use clap::Subcommand;
@@ -141,6 +142,10 @@ enum Action {
     },
     /// List the project's revisions
     History(status::JsonArg),
+    /// Print the compose file, or another file, that the project was deployed from
+    Source(source::SourceArgs),
+    /// Show how the files of two revisions differ
+    Diff(source::DiffArgs),
     /// Follow the latest operation, and fail unless it succeeds
     Wait,
     /// Cancel the running operation; what it has changed remains
@@ -331,6 +336,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             status::logs(&current()?, &services, &options, context).await
         }
         Action::History(args) => status::history(&current()?, &args, context).await,
+        Action::Source(args) => source::show(&current()?, &args, context).await,
+        Action::Diff(args) => source::diff(&current()?, &args, context).await,
         Action::Wait => status::wait(&current()?, context).await,
         Action::Cancel => status::cancel(&current()?, context).await,
         Action::List { deleted: false, format } => status::projects(&format, context).await,

@@ -10,7 +10,7 @@ use kit_terminal::Table;
 use self::catalog::Catalog;
 use super::compose::apply::{Change, RunArgs};
 use super::compose::project::normal_name;
-use super::compose::{PlacementArgs, UpdateArgs, found};
+use super::compose::{PlacementArgs, UpdateArgs, failed, found};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -92,6 +92,9 @@ struct DeployArgs {
     placement: PlacementArgs,
     #[command(flatten)]
     update: UpdateArgs,
+    /// Run the database of a new project as a container, instead of a managed database
+    #[arg(long, conflicts_with = "managed")]
+    no_managed: bool,
     /// Only show the plan
     #[arg(long, conflicts_with_all = ["yes", "detach"])]
     dry_run: bool,
@@ -170,7 +173,15 @@ async fn deploy(args: DeployArgs, context: &mut Context<'_>) -> Result<()> {
     let template = Catalog::open(args.catalog.catalog.as_deref(), context)?.get(&args.name).await?;
     let project = normal_name(args.project_name.as_ref().unwrap_or(&args.name))?;
     let pull = args.update.pulls();
-    let source = template.source(ComposeSource { variables, pull, ..args.placement.into_source() });
+    let mut source =
+        template.source(ComposeSource { variables, pull, ..args.placement.into_source() });
+    if !args.no_managed && !template.managed.is_empty() {
+        let controller = context.controller()?;
+        controller
+            .accept_template_offers(&project, &template, &mut source)
+            .await
+            .map_err(failed)?;
+    }
     let change = Change::new(project.clone(), ComposeRequest::up(source), args.update.deletion());
     if args.dry_run {
         return change.show(false, context).await;

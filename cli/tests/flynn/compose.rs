@@ -408,3 +408,22 @@ async fn config_prints_the_interpolated_files() {
     assert!(config["services"]["web"]["environment"].to_string().contains("5$$"), "{config}");
     assert_eq!(setup.succeeds("compose config --services").await.out, "store\nweb\n");
 }
+
+#[tokio::test]
+async fn the_source_is_printed_and_compared() {
+    let setup = Setup::start().await;
+    let file = |tag: u32| format!("services:\n  web:\n    image: shop:{tag}\n");
+    setup.write("compose.yaml", &file(1));
+    setup.succeeds("compose -p shop up -y").await;
+    setup.fails("compose -p shop diff", "no two revisions").await;
+    setup.write("compose.yaml", &file(2));
+    setup.succeeds("compose -p shop up -y").await;
+    assert_eq!(setup.succeeds("compose -p shop source").await.out, file(2));
+    assert_eq!(
+        setup.succeeds("compose -p shop source --revision 1 compose.yaml").await.out,
+        file(1)
+    );
+    setup.fails("compose -p shop source other.yaml", "it has compose.yaml").await;
+    let output = setup.succeeds("compose -p shop diff").await;
+    assert!(output.out.ends_with("-    image: shop:1\n+    image: shop:2\n"), "{output:?}");
+}

@@ -28,7 +28,12 @@ async fn every_built_in_template_plans_without_a_refusal_or_an_unset_variable() 
         let plan = setup.succeeds(&format!("template deploy {} --dry-run", template.name)).await;
         assert!(plan.out.contains(&format!("{}-web.", template.name)), "{plan:?}");
         assert!(!plan.out.contains("not set"), "{plan:?}");
+        let is_managed = format!("{plan:?}").contains("a managed database replaces it");
+        assert_eq!(is_managed, !template.managed.is_empty(), "{plan:?}");
     }
+    let plan =
+        setup.succeeds("template deploy miniflux --dry-run --no-managed --set version=2.0.1").await;
+    assert!(plan.out.contains("miniflux:2.0.1") && plan.out.contains("postgres:17"), "{plan:?}");
     assert!(setup.succeeds("template show ghost").await.out.contains("\n# template.toml\n"));
     setup.fails("template show umamy", "hint: did you mean umami?").await;
 }

@@ -20,7 +20,7 @@ fn limit_kib(path: &str) -> usize {
         ["apps", _, "environment", _] => 1024,
         ["apps", _, "preview-variables"] => 512,
         ["apps", _, "domains", _, "certificate"] => 256,
-        ["new", "compose"] | ["projects", _, "update"] => 512,
+        ["new", "compose"] | ["new", "compose", "git"] | ["projects", _, "update"] => 512,
         _ => DEFAULT_KIB,
     }
 }

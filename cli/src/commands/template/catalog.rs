@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use compose_client::Directory;
 use compose_template::{COMPOSE_FILE, MAX_BYTES, TEMPLATE_FILE};
-use controller_api::{ComposeFile, Template};
+use controller_api::{CatalogEntry, ComposeFile, Template};
 use kit_http::{Client, Request};
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::commands::compose::failed;
@@ -16,37 +15,14 @@ use crate::error::{Error, Result};
 use crate::image::is_loopback;
 use crate::similar;
 
-/// A server's list of all templates, or the description in a template's directory.
-const META_FILE: &str = "meta.json";
-/// The subdirectory with the templates. A catalog on disk may omit it.
-const BLUEPRINTS: &str = "blueprints";
+const META_FILE: &str = CatalogEntry::FILE;
+/// A catalog on disk may omit it.
+const BLUEPRINTS: &str = CatalogEntry::DIRECTORY;
 
 pub(super) enum Catalog {
     BuiltIn(Controller),
     Server { http: Client, url: String },
     Directory(PathBuf),
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Meta {
-    id: String,
-    version: String,
-    description: String,
-    links: Links,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Links {
-    website: Option<String>,
-}
-
-impl From<Meta> for Template {
-    fn from(Meta { id, version, description, links }: Meta) -> Self {
-        let website = links.website.unwrap_or_default();
-        Self { name: id, version, description, website, ..Self::default() }
-    }
 }
 
 impl Catalog {
@@ -76,7 +52,10 @@ impl Catalog {
             Self::Server { http, url } => {
                 let list = download(http, &format!("{url}/{META_FILE}")).await?;
                 let list = list.ok_or_else(|| Error::msg(format!("{url} has no {META_FILE}")))?;
-                parse::<Vec<Meta>>(&list, META_FILE)?.into_iter().map(Template::from).collect()
+                parse::<Vec<CatalogEntry>>(&list, META_FILE)?
+                    .into_iter()
+                    .map(Template::from)
+                    .collect()
             }
             Self::Directory(path) => {
                 let unreadable = || Error::io(format!("could not read {}", path.display()));
@@ -106,8 +85,7 @@ impl Catalog {
             let found = templates.into_iter().find(|template| template.name == name);
             return found.ok_or_else(|| missing().hint(hint));
         }
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-        if name.is_empty() || name.starts_with('.') || !name.chars().all(is_allowed) {
+        if !CatalogEntry::is_valid_name(name) {
             return Err(missing().hint(listing));
         }
         let template =
@@ -122,13 +100,13 @@ impl Catalog {
 
     /// The template's own description, which only catalogs on disk reliably have.
     async fn describe(&self, name: &str) -> Result<Template> {
-        let mut meta = Meta::default();
+        let mut meta = CatalogEntry::default();
         if let Self::Directory(_) = self
             && let Some(bytes) = self.read(name, META_FILE).await?
         {
             meta = parse(&bytes, &format!("{name}/{META_FILE}"))?;
         }
-        Ok(Meta { id: name.to_owned(), ..meta }.into())
+        Ok(CatalogEntry { id: name.to_owned(), ..meta }.into())
     }
 
     async fn read(&self, name: &str, file: &str) -> Result<Option<Vec<u8>>> {

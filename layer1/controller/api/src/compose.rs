@@ -44,6 +44,9 @@ pub struct ComposeSource {
     pub template: bool,
     /// Where the files are from, for display: a template's name or a commit.
     pub origin: String,
+    /// The URL of the catalog that the template is from, for the next update.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub catalog: String,
 }
 
 /// Leaves out the files and variables, which contain secrets.
@@ -431,7 +434,7 @@ impl fmt::Debug for ComposeImportStart {
     }
 }
 
-/// A template that comes with the platform.
+/// A template that comes with the platform, or is from a catalog.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Template {
@@ -449,6 +452,9 @@ pub struct Template {
     /// Its variables with their defaults. Null stands for a generated value.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub variables: BTreeMap<String, Option<String>>,
+    /// The services that clients replace with managed databases in a new project, if its plan offers that.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub managed: Vec<String>,
 }
 
 impl Template {

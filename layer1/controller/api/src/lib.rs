@@ -28,6 +28,7 @@ mod cluster_key;
 mod completion;
 mod compose;
 mod compose_link;
+mod compose_source;
 mod dashboard;
 mod database;
 mod database_engine;
@@ -148,6 +149,7 @@ pub use compose::{
     DeletedComposeProject, MAX_COMPOSE_REQUEST, Template,
 };
 pub use compose_link::{ComposeLink, META_COMPOSE_LINK};
+pub use compose_source::{CatalogEntry, CatalogLinks, SourceDifference};
 pub use dashboard::{
     DASHBOARD_APP, DASHBOARD_URL_VARIABLE, Dashboard, FirstAdmin, REASON_ADMIN_EXISTS, SetupLink,
 };

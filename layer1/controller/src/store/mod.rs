@@ -171,6 +171,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V54__encryption_coverage", include_str!("../../migrations/V54__encryption_coverage.sql")),
     ("V55__deleted_projects", include_str!("../../migrations/V55__deleted_projects.sql")),
     ("V56__restores", include_str!("../../migrations/V56__restores.sql")),
+    ("V57__compose_sources", include_str!("../../migrations/V57__compose_sources.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

@@ -52,7 +52,7 @@ async fn a_template_is_deployed_and_only_deployers_see_its_credentials() {
     let page = viewer.get("/projects/links").await;
     assert!(page.body.contains("links-web") && !page.body.contains("credentials"), "{page:?}");
     assert_eq!(page.attributes("action"), ["/logout"]);
-    for rest in ["?credentials=true", "/update", "/rollback/1", "/delete"] {
+    for rest in ["?credentials=true", "/update", "/revisions/1", "/rollback/1", "/delete"] {
         assert_eq!(viewer.get(&format!("/projects/links{rest}")).await.status, 403, "{rest}");
     }
 }
@@ -90,6 +90,10 @@ async fn a_compose_file_is_reviewed_deployed_rolled_back_and_deleted() {
     });
     let failed = deploy(&admin, update, &fields(update, SHOP, "COLOR=black")).await.body;
     assert!(failed.contains("service web: web job failed to start"), "{failed}");
+    let editor = admin.get(update).await.body;
+    assert!(editor.contains("tty: true") && editor.contains("COLOR=black"), "{editor}");
+    let changes = admin.get("/projects/shop/revisions/2").await.body;
+    assert!(changes.contains("-COLOR=red") && changes.contains("+COLOR=blue"), "{changes}");
 
     let rollback = "/projects/shop/rollback/1";
     let digest = admin.get(rollback).await.field("digest");
@@ -117,4 +121,47 @@ async fn a_compose_file_is_reviewed_deployed_rolled_back_and_deleted() {
     let started = admin.post(&restore, &[("_page", "/projects")]).await;
     assert!(finished(&admin, &started.location).await.body.contains("from the deleted project"));
     assert_eq!(cluster.env("shop-web").await["COLOR"], "red");
+}
+
+#[tokio::test]
+async fn templates_get_a_managed_database_and_come_from_other_catalogs() {
+    let site = Site::start().await;
+    let (cluster, _builder) = (&site.cluster, FakeBuilder::start(&site.cluster).await);
+    let admin = site.login("ada", "admin", On::Team("default")).await;
+    let form = "/new/templates/miniflux";
+    let started = admin.post(form, &[("_page", form), ("name", "news")]).await;
+    let page = finished(&admin, &started.location).await.body;
+    assert!(page.contains("Managed postgres"), "{page}");
+
+    let text = |text: &'static str| axum::routing::get(move || std::future::ready(text));
+    let catalog = axum::Router::new()
+        .route("/meta.json", text(r#"[{"id": "notes", "description": "Takes notes"}]"#))
+        .route("/blueprints/notes/template.toml", text("config.env.COLOR = 'red'"))
+        .route("/blueprints/notes/docker-compose.yml", text(SHOP));
+    let url = format!("http://{}", fixture::serve(&cluster.tasks, catalog).await);
+    let gallery = format!("/new/templates?catalog={url}");
+    assert!(admin.get(&gallery).await.body.contains("meta.json"));
+    cluster.sql("INSERT INTO egress_networks (network) VALUES ('127.0.0.1/32')").await;
+    assert!(admin.get(&gallery).await.body.contains("Takes notes"));
+    let (form, update) = ("/new/templates/notes", "/projects/notes/update");
+    let page = format!("{form}?catalog={url}");
+    deploy(&admin, form, &[("_page", &page), ("name", "notes"), ("catalog", &url)]).await;
+    assert_eq!(cluster.env("notes-web").await["COLOR"], "red");
+    assert!(admin.get(update).await.body.contains("From the catalog"));
+}
+
+#[tokio::test]
+async fn a_repository_with_a_compose_file_is_built_by_a_project_app() {
+    let site = Site::start().await;
+    let (api, admin) = (site.cluster.api(), site.login("ada", "admin", On::Team("default")).await);
+    let form = "/new/compose/git";
+    let fields = |url| {
+        [("_page", form), ("name", "shop"), ("team", "default"), ("url", url), ("env", "A=1")]
+    };
+    assert_eq!(admin.post(form, &fields("file:///shop")).await.status, 422);
+    assert!(api.app("shop").await.is_err());
+    let started = admin.post(form, &fields("https://git.invalid/acme/shop.git#main")).await;
+    assert_eq!(started.location, "/apps/shop/builds/1", "{started:?}");
+    assert_eq!(api.app("shop").await.unwrap().compose_link().unwrap().project, "shop");
+    assert_eq!(site.cluster.env("shop").await["A"], "1");
 }

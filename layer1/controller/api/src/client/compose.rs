@@ -8,10 +8,11 @@ use kit_ids::OperationId;
 use tokio::time::Instant;
 
 use super::operations::{MAX_OUTAGE, is_outage};
+use super::path::with_query;
 use super::{Client, path};
 use crate::{
     ComposeDefinition, ComposeImport, ComposeImportStart, ComposeOperation, ComposePlan,
-    ComposeProject, ComposeRequest, DeletedComposeProject, Template,
+    ComposeProject, ComposeRequest, ComposeSource, DeletedComposeProject, Template,
 };
 
 type Result<T> = std::result::Result<T, ClientError>;
@@ -117,6 +118,43 @@ impl Client {
         request: &ComposeImportStart,
     ) -> Result<ComposeOperation> {
         self.http.post_json(&path(&["compose", project, "import", "start"]), request).await
+    }
+
+    /// The files and options of a revision, or else those of the latest `up` or rollback, even if it has failed.
+    pub async fn compose_source(
+        &self,
+        project: &str,
+        revision: Option<u32>,
+    ) -> Result<ComposeSource> {
+        let query = Vec::from_iter(revision.map(|number| ("revision", number.to_string())));
+        self.http.get_json(&with_query(&path(&["compose", project, "source"]), &query)).await
+    }
+
+    /// Adds the managed databases that a template recommends to the source of a new project.
+    pub async fn accept_template_offers(
+        &self,
+        project: &str,
+        template: &Template,
+        source: &mut ComposeSource,
+    ) -> Result<()> {
+        if template.managed.is_empty() {
+            return Ok(());
+        }
+        let plan = self.plan_compose(project, &ComposeRequest::up(source.clone())).await?;
+        if plan.is_new {
+            let offered = plan.offers.into_iter().map(|offer| offer.service);
+            source.managed.extend(offered.filter(|service| template.managed.contains(service)));
+        }
+        Ok(())
+    }
+
+    /// The templates of the catalog at this URL, without their files. The controller fetches them.
+    pub async fn catalog(&self, url: &str) -> Result<Vec<Template>> {
+        self.http.get_json(&with_query("/catalog", &[("url", url.to_owned())])).await
+    }
+
+    pub async fn catalog_template(&self, url: &str, name: &str) -> Result<Template> {
+        self.http.get_json(&with_query(&path(&["catalog", name]), &[("url", url.to_owned())])).await
     }
 
     /// The built-in templates, sorted by name.

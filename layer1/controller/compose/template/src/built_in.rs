@@ -6,7 +6,8 @@ pub struct BuiltIn {
     pub name: &'static str,
     /// The name as its makers write it.
     pub title: &'static str,
-    pub version: &'static str,
+    /// The services that a managed database replaces by default.
+    pub managed: &'static [&'static str],
     pub description: &'static str,
     pub website: &'static str,
     /// How to log in for the first time.
@@ -21,12 +22,12 @@ const GENERATED_LOGIN: &str = "Log in with admin_user and admin_password.";
 const FIRST_VISITOR: &str = "The first visitor becomes the administrator: open the site now.";
 
 macro_rules! built_in {
-    ($($name:literal $title:literal $version:literal $description:literal $website:literal $login:expr;)*) => {
+    ($($name:literal $title:literal [$($managed:literal)*] $description:literal $website:literal $login:expr;)*) => {
         /// All built-in templates, sorted by name.
         pub const BUILT_IN: &[BuiltIn] = &[$(BuiltIn {
             name: $name,
             title: $title,
-            version: $version,
+            managed: &[$($managed),*],
             description: $description,
             website: $website,
             login: $login,
@@ -37,26 +38,26 @@ macro_rules! built_in {
 }
 
 built_in! {
-    "freshrss" "FreshRSS" "1.29.1" "Feed reader" "https://freshrss.org"
+    "freshrss" "FreshRSS" [] "Feed reader" "https://freshrss.org"
         GENERATED_LOGIN;
-    "ghost" "Ghost" "6.47.0" "Blog and newsletter" "https://ghost.org"
+    "ghost" "Ghost" [] "Blog and newsletter" "https://ghost.org"
         "The first visitor of /ghost becomes the administrator: open it now.";
-    "gitea" "Gitea" "1.27.3" "Git hosting over HTTPS" "https://about.gitea.com"
+    "gitea" "Gitea" ["db"] "Git hosting over HTTPS" "https://about.gitea.com"
         "The first visitor who registers becomes the administrator: register now.";
-    "linkding" "linkding" "1.47.0" "Bookmark manager" "https://linkding.link"
+    "linkding" "linkding" [] "Bookmark manager" "https://linkding.link"
         GENERATED_LOGIN;
-    "miniflux" "Miniflux" "2.2.19" "Minimal feed reader" "https://miniflux.app"
+    "miniflux" "Miniflux" ["db"] "Minimal feed reader" "https://miniflux.app"
         GENERATED_LOGIN;
-    "n8n" "n8n" "2.30.4" "Workflow automation" "https://n8n.io"
+    "n8n" "n8n" ["db"] "Workflow automation" "https://n8n.io"
         FIRST_VISITOR;
-    "nextcloud" "Nextcloud" "33.0.6" "Files, calendars and contacts" "https://nextcloud.com"
+    "nextcloud" "Nextcloud" ["db"] "Files, calendars and contacts" "https://nextcloud.com"
         GENERATED_LOGIN;
-    "paperless-ngx" "Paperless-ngx" "2.20.15" "Document archive with text recognition" "https://docs.paperless-ngx.com"
+    "paperless-ngx" "Paperless-ngx" ["db"] "Document archive with text recognition" "https://docs.paperless-ngx.com"
         GENERATED_LOGIN;
-    "umami" "Umami" "3.5.0" "Web analytics" "https://umami.is"
+    "umami" "Umami" ["db"] "Web analytics" "https://umami.is"
         "Log in as admin with admin_password.";
-    "uptime-kuma" "Uptime Kuma" "2.4.0" "Uptime monitoring and status pages" "https://uptime.kuma.pet"
+    "uptime-kuma" "Uptime Kuma" [] "Uptime monitoring and status pages" "https://uptime.kuma.pet"
         FIRST_VISITOR;
-    "vaultwarden" "Vaultwarden" "1.37.5" "Password manager for Bitwarden clients" "https://github.com/dani-garcia/vaultwarden"
+    "vaultwarden" "Vaultwarden" [] "Password manager for Bitwarden clients" "https://github.com/dani-garcia/vaultwarden"
         "Open /admin with admin_token, invite your email address, then register with it.";
 }

@@ -175,11 +175,13 @@ fn bad_templates_are_refused() {
 #[test]
 fn built_in_templates_pin_versions_and_generate_secrets() {
     assert!(BUILT_IN.is_sorted_by_key(|template| template.name));
-    for BuiltIn { name, version, compose, template, .. } in BUILT_IN {
+    for BuiltIn { name, compose, template, .. } in BUILT_IN {
         let (one, other) = (expanded(template), expand_with(template, "other", &[]).unwrap());
         assert_eq!(one.notes, Vec::<String>::new(), "{name}");
         assert_eq!(one.domains[0].host, "shop-web.test", "{name}");
-        assert!(compose.contains(&format!(":{version}")) && !compose.contains(":latest"), "{name}");
+        assert!(compose.contains(":${VERSION}") && !compose.contains(":latest"), "{name}");
+        assert_eq!(one.env["VERSION"].split('.').count(), 3, "{name}");
+        assert_eq!(expand_with(template, "", &[("version", "1")]).unwrap().env["VERSION"], "1");
         let is_secret =
             |key: &str| ["PASSW", "SECRET", "KEY", "TOKEN"].iter().any(|it| key.contains(it));
         for key in one.env.keys() {

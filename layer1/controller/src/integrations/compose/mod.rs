@@ -4,11 +4,13 @@
 //! out (`worker::compose`). Both change things through `members`, `release`, `routes` and `deletion`.
 //! `definition` creates a project again, for `import` and for a `deleted` one.
 
+pub(crate) mod catalog;
 pub(crate) mod definition;
 pub(crate) mod deleted;
 pub(crate) mod deletion;
 pub(crate) mod difference;
 pub(crate) mod import;
+pub(crate) mod kept_source;
 pub(crate) mod members;
 pub(crate) mod project;
 mod rehearsal;
@@ -76,7 +78,7 @@ pub(crate) async fn start(
 ) -> Result<Json<ComposeOperation>> {
     audit::note("project", check::single_line(&name, MAX_ORIGIN));
     audit::note("action", request.action);
-    let digest = request.digest.take();
+    let (digest, source) = (request.digest.take(), request.source.clone());
     let Planned { plan, project, settings, order } =
         Box::pin(make_plan(&controller, &caller, name, request)).await?;
     let Some(order) = order else { return Err(refused(&plan)) };
@@ -112,6 +114,7 @@ pub(crate) async fn start(
     };
     store::compose::put(&change, &group.id, &settings).await?;
     let report = enqueue(&change, (&caller, &author), &group, &order, Vec::new()).await?;
+    kept_source::record(&change, &group.id, &report, source, settings.rollback_to).await?;
     let changed = plan.services.iter().filter(|it| it.kind != ComposeChangeKind::Unchanged);
     audit::note("changes", Vec::from_iter(changed.map(|it| format!("{} {}", it.kind, it.app))));
     change.commit().await?;

@@ -59,18 +59,20 @@ pub(crate) async fn variables(
 /// `GET /templates`
 pub(crate) async fn templates() -> Result<Json<Vec<Template>>> {
     let template = |it: &BuiltIn| {
-        let variables = compose_template::defaults(it.template);
+        let variables =
+            compose_template::defaults(it.template).map_err(|error| Error::internal(&error))?;
         Ok(Template {
             name: it.name.to_owned(),
             title: it.title.to_owned(),
-            version: it.version.to_owned(),
+            version: variables.get("version").cloned().flatten().unwrap_or_default(),
             description: it.description.to_owned(),
             website: it.website.to_owned(),
             login: it.login.to_owned(),
             files: [(COMPOSE_FILE, it.compose), (TEMPLATE_FILE, it.template)]
                 .map(|(path, text)| (path.to_owned(), ComposeFile::new(text)))
                 .into(),
-            variables: variables.map_err(|error| Error::internal(&error))?,
+            variables,
+            managed: it.managed.iter().map(|name| (*name).to_owned()).collect(),
         })
     };
     let mut templates = BUILT_IN.iter().map(template).collect::<Result<Vec<_>>>()?;

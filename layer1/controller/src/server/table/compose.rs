@@ -7,12 +7,13 @@ use controller_api::Role::{Admin, Deployer, Viewer};
 
 use super::row::{Row, delete, get, post};
 use crate::identity::auth::Rule::Authenticated;
-use crate::integrations::compose::{self, deleted, import, status};
+use crate::integrations::compose::{self, catalog, deleted, import, kept_source, status};
 use crate::request::body_limit::BodyLimit;
 use crate::server::admission::Work;
 
 const PROJECT: &str = "the project's team, or all its apps";
 const TEAM: &str = "the project's team";
+const CATALOG: &str = "The controller fetches it. With a valid URL, it requires the role deployer on any team or app.";
 const OPERATION: &str = "/compose/{project}/operations/{id}";
 
 pub(super) fn rows() -> Vec<Row> {
@@ -60,6 +61,11 @@ pub(super) fn rows() -> Vec<Row> {
         )
         .checks(Deployer, PROJECT)
         .returns::<BTreeMap<String, String>>(),
+        get("/compose/{project}/source", Authenticated, kept_source::get, "Get a project's files and options")
+            .note("Without a revision, they are those of the latest `up` or rollback, even if it has failed.")
+            .checks(Deployer, PROJECT)
+            .query::<u32>("revision", "The number of a retained revision.")
+            .returns::<api::ComposeSource>(),
         get("/compose/{project}/definition", Authenticated, import::export, "Export a project's definition")
             .checks(Deployer, PROJECT)
             .returns::<api::ComposeDefinition>(),
@@ -84,5 +90,13 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<api::ComposeOperation>(),
         get("/templates", Authenticated, status::templates, "List the built-in templates")
             .returns::<Vec<api::Template>>(),
+        get("/catalog", Authenticated, catalog::list, "List the templates of another catalog")
+            .note(CATALOG)
+            .query::<String>("url", "The catalog's HTTPS URL.")
+            .returns::<Vec<api::Template>>(),
+        get("/catalog/{name}", Authenticated, catalog::get, "Get a template of another catalog")
+            .note(CATALOG)
+            .query::<String>("url", "The catalog's HTTPS URL.")
+            .returns::<api::Template>(),
     ]
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod deleted;
 pub(crate) mod operations;
+pub(crate) mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -125,6 +125,7 @@ pub(crate) const COMPOSE_SETTINGS: Column = Column::new("compose_projects", "set
 pub(crate) const COMPOSE_STATE: Column =
     Column::new("compose_services", "state", Json(Only(&["built", "deployed", "restoring"])));
 pub(crate) const DELETED_PROJECT: Column = Column::new("deleted_projects", "contents", WHOLE);
+pub(crate) const COMPOSE_SOURCE: Column = Column::new("compose_sources", "source", WHOLE);
 pub(crate) const COMPOSE_TARGET: Column = Column::new("compose_revisions", "target", WHOLE);
 pub(crate) const COMPOSE_REQUEST: Column = Column::new("compose_operations", "request", WHOLE);
 
@@ -175,6 +176,7 @@ pub const ALL: &[Column] = &[
     COMPOSE_SETTINGS,
     COMPOSE_STATE,
     DELETED_PROJECT,
+    COMPOSE_SOURCE,
     COMPOSE_TARGET,
     COMPOSE_REQUEST,
 ];

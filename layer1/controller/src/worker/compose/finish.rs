@@ -61,7 +61,13 @@ impl Run<'_> {
             store::compose::revisions(db, &group).await?.first().map_or(0, |it| it.number);
         if store::compose::revision(db, &group, current).await?.is_some_and(|it| it == target) {
             self.operation.report.revision = Some(current);
-            return Ok(());
+            // Its files may differ in what has no effect, such as comments.
+            return store::compose::sources::keep(
+                change,
+                (&group, current),
+                &self.operation.report.id,
+            )
+            .await;
         }
         let revision = ComposeRevision {
             number: current + 1,
@@ -72,7 +78,9 @@ impl Run<'_> {
         let running = members.values().filter(|it| target.desired.services.contains_key(&it.name));
         let releases = Vec::from_iter(running.filter_map(|it| it.app.release.clone()));
         self.operation.report.revision = Some(revision.number);
-        store::compose::add_revision(change, &group, &revision, &target, &releases).await
+        store::compose::add_revision(change, &group, &revision, &target, &releases).await?;
+        store::compose::sources::keep(change, (&group, revision.number), &self.operation.report.id)
+            .await
     }
 
     fn description(&self, is_first: bool) -> String {

@@ -4,6 +4,7 @@ mod data;
 mod deleted;
 mod failures;
 mod rights;
+mod sources;
 mod world;
 
 use controller_api::{

@@ -170,6 +170,14 @@ pub(super) fn edit_link(page: &AppPage, build: &Build) -> String {
 /// The page on which a wrong source is corrected.
 fn remedy(page: &AppPage, build: &Build, failure: &Failure, links: &mut Vec<Link>) -> Option<Link> {
     let label = match failure.kind {
+        FailureKind::ComposeFile if build.kind == BuildKind::Git && !build.is_of_push() => {
+            let GitSource { url, reference } = GitSource::parse(&build.source);
+            let [url, reference, name, team] =
+                [&*url, &*reference, &*page.app.name, page.app.team_name()].map(ui::segment);
+            let link =
+                format!("/new/compose/git?url={url}&reference={reference}&name={name}&team={team}");
+            return Some(("Deploy it as a compose project", link));
+        }
         FailureKind::ComposeFile => {
             return Some(("Deploy a compose file", "/new/compose".to_owned()));
         }

@@ -252,7 +252,7 @@ pub fn ssh_url(url: &str) -> Option<String> {
 }
 
 /// The page that deploys this repository, below the app's path.
-pub(super) fn git_page(git: &GitSource) -> String {
+pub(in crate::pages) fn git_page(git: &GitSource) -> String {
     let (url, reference) = (ui::segment(&git.url), ui::segment(&git.reference));
     format!("/deployments/new?from=git&url={url}&reference={reference}")
 }

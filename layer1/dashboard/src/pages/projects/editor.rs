@@ -1,15 +1,16 @@
 //! The form that creates or updates a project, from a template or from a compose file.
 //!
 //! The first submission returns the form with the plan. The second one has the plan's digest, and starts the operation
-//! if the plan is still the same. A new project from a built-in template needs no review, unless it is refused.
+//! if the plan is still the same. A new project from a built-in template needs no review, unless it is refused. An update
+//! starts from the project's stored source, and keeps what the form does not show.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Router;
-use axum::extract::Path;
+use axum::extract::{Path, Query};
 use controller_api::{
-    Client, ComposeChangeKind, ComposeFile, ComposePlan, ComposeProject, ComposeRequest,
-    ComposeSource, DEFAULT_TEAM, Role, Template,
+    Client, ComposeChangeKind, ComposePlan, ComposeProject, ComposeRequest, ComposeSource, Role,
+    Template,
 };
 use kit_http::routing::{get, post};
 use serde::{Deserialize, Serialize};
@@ -26,6 +27,8 @@ use crate::visitor::Api;
 const VARIABLE: &str = "variable.";
 /// The variable that every template has for its first domain.
 const DOMAIN: &str = "domain";
+/// How many of the files and variables that an update keeps are named.
+const MAX_NAMED: usize = 30;
 
 pub(super) fn routes() -> Routes {
     Router::new()
@@ -51,6 +54,10 @@ struct EditorPage {
     /// `None` for a new project.
     project: Option<ComposeProject>,
     template: Option<Template>,
+    /// The URL of the template's catalog, unless it is built in.
+    catalog: String,
+    /// The project's latest source, if it is stored.
+    stored: Option<ComposeSource>,
     /// The teams in which the visitor may create a project.
     teams: Vec<String>,
     review: Review,
@@ -60,13 +67,28 @@ impl EditorPage {
     fn title(&self) -> String {
         match (&self.project, &self.template) {
             (Some(project), _) => format!("Update {}", project.name),
-            (None, Some(template)) => template.title.clone(),
+            (None, Some(template)) => gallery::title(template).to_owned(),
             (None, None) => "Deploy a compose file".to_owned(),
         }
     }
 
     fn field(&self, form: &Form<'_>, name: &str, label: &str, initial: &str) -> Field {
         form.field(name, label).value(self.review.values.get(name).map_or(initial, String::as_str))
+    }
+
+    /// The field of the compose file or of the env file.
+    fn file_field(&self, form: &Form<'_>, name: &str, label: &str) -> Field {
+        let stored = self.stored.as_ref().and_then(|source| source.text(path_of(source, name)));
+        self.field(form, name, label, stored.unwrap_or_default())
+    }
+
+    /// The stored files and variables that the form does not show.
+    fn kept(&self) -> String {
+        let Some(source) = &self.stored else { return String::new() };
+        let shown = [source.compose_path(), source.env_path()];
+        let files = source.files.keys().filter(|path| !shown.contains(&path.as_str())).cloned();
+        let variables = source.variables.keys().map(|name| format!("${name} (overrides the .env)"));
+        Vec::from_iter(files.chain(variables).take(MAX_NAMED)).join(", ")
     }
 
     /// The fields of the variables with a default, or else of the generated ones.
@@ -102,7 +124,8 @@ impl EditorPage {
     }
 
     fn button(&self) -> &'static str {
-        let needs_review = self.project.is_some() || self.template.is_none();
+        let needs_review =
+            self.project.is_some() || self.template.is_none() || !self.catalog.is_empty();
         if needs_review && self.digest().is_none() { "Review plan" } else { "Deploy" }
     }
 
@@ -111,6 +134,10 @@ impl EditorPage {
             Some(template) => self.page.command("template deploy").arg(&template.name),
             None => self.page.command("compose up"),
         };
+        if !self.catalog.is_empty() {
+            command = command.words("--catalog").arg(&self.catalog);
+        }
+        command = command.field("--no-managed", "no_managed", "");
         command = match &self.project {
             Some(project) => command.words("-p").arg(&project.name).field("--pull", "pull", ""),
             None => command.field("-p ", "name", "NAME").field("--team ", "team", ""),
@@ -128,65 +155,107 @@ impl EditorPage {
     }
 }
 
-async fn find_template(api: &Client, name: &str) -> Result<Option<Template>> {
-    Ok(api.templates().await?.into_iter().find(|template| template.name == name))
+fn file_text(file: &controller_api::ComposeFile) -> String {
+    String::from_utf8_lossy(&file.data).into_owned()
 }
 
-async fn template_of(api: &Client, project: &ComposeProject) -> Result<Option<Template>> {
-    let Some(name) = &project.template else { return Ok(None) };
-    let foreign = || {
-        Error::invalid(format!(
-            "The template {name} is not built in. Update the project with `flynn template deploy --catalog`."
-        ))
-    };
-    find_template(api, name).await?.ok_or_else(foreign).map(Some)
+/// The path of the file in the field `compose` or `env`.
+fn path_of<'a>(source: &'a ComposeSource, field: &str) -> &'a str {
+    if field == "env" { source.env_path() } else { source.compose_path() }
 }
 
-async fn show(page: Page, project: Option<ComposeProject>, template: Option<Template>) -> View {
-    let teams = page.api.teams().await?.into_iter().filter(|team| team.role >= Role::Admin);
-    let mut teams = Vec::from_iter(teams.map(|team| team.name));
-    teams.sort_by_key(|team| team != DEFAULT_TEAM);
+/// What a form deploys.
+#[derive(Default)]
+struct Basis {
+    template: Option<Template>,
+    catalog: String,
+    stored: Option<ComposeSource>,
+}
+
+impl Basis {
+    async fn for_template(api: &Client, name: &str, catalog: &str) -> Result<Self> {
+        let template = match catalog {
+            "" => api.templates().await?.into_iter().find(|it| it.name == name),
+            url => Some(api.catalog_template(url, name).await?),
+        };
+        let template = Some(template.ok_or(Error::NotFound)?);
+        Ok(Self { template, catalog: catalog.to_owned(), stored: None })
+    }
+
+    async fn for_project(api: &Client, project: &ComposeProject) -> Result<Self> {
+        let stored = super::stored_source(api, &project.name, None).await?;
+        let from_files = stored.as_ref().is_some_and(|source| !source.template);
+        let Some(name) = project.template.as_ref().filter(|_| !from_files) else {
+            return Ok(Self { stored, ..Self::default() });
+        };
+        let catalog = stored.as_ref().map_or("", |source| source.catalog.as_str());
+        let found = Self::for_template(api, name, catalog).await;
+        if !matches!(found, Err(Error::NotFound)) {
+            return found;
+        }
+        // The command line has read it from a catalog that the cluster does not know.
+        let files = stored.map(|source| source.files).ok_or_else(|| {
+            Error::invalid(format!(
+                "The template {name} is not built in. Update the project with `flynn template deploy --catalog`."
+            ))
+        })?;
+        let template = Some(Template { name: name.clone(), files, ..Template::default() });
+        Ok(Self { template, ..Self::default() })
+    }
+}
+
+async fn show(page: Page, project: Option<ComposeProject>, basis: Basis) -> View {
+    let teams = super::administered_teams(&page).await?;
     let review = page.draft().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    render(&EditorPage { page, project, template, teams, review })
+    let Basis { template, catalog, stored } = basis;
+    render(&EditorPage { page, project, template, catalog, stored, teams, review })
 }
 
 async fn show_compose(page: Page) -> View {
-    show(page, None, None).await
+    show(page, None, Basis::default()).await
 }
 
-async fn show_template(page: Page, Path(name): Path<String>) -> View {
-    let template = find_template(&page.api, &name).await?.ok_or(Error::NotFound)?;
-    show(page, None, Some(template)).await
+async fn show_template(
+    page: Page,
+    Path(name): Path<String>,
+    Query(selection): Query<gallery::Selection>,
+) -> View {
+    let basis = Basis::for_template(&page.api, &name, &selection.catalog).await?;
+    show(page, None, basis).await
 }
 
 async fn show_update(page: Page, Path(name): Path<String>) -> View {
     let project = super::require(&page, &name, Role::Deployer).await?;
-    let template = template_of(&page.api, &project).await?;
-    show(page, Some(project), template).await
+    let basis = Basis::for_project(&page.api, &project).await?;
+    show(page, Some(project), basis).await
 }
 
 async fn create_compose(Api(api): Api, fields: Fields) -> Result<Done> {
-    submit(&api, None, None, &fields).await
+    submit(&api, None, Basis::default(), &fields).await
 }
 
 async fn create_template(Api(api): Api, Path(name): Path<String>, fields: Fields) -> Result<Done> {
-    let template = find_template(&api, &name).await?.ok_or(Error::NotFound)?;
-    submit(&api, None, Some(template), &fields).await
+    let basis = Basis::for_template(&api, &name, fields.text("catalog")).await?;
+    submit(&api, None, basis, &fields).await
 }
 
 async fn update(Api(api): Api, Path(name): Path<String>, fields: Fields) -> Result<Done> {
-    let template = template_of(&api, &api.compose_project(&name).await?).await?;
-    submit(&api, Some(&name), template, &fields).await
+    let basis = Basis::for_project(&api, &api.compose_project(&name).await?).await?;
+    submit(&api, Some(&name), basis, &fields).await
 }
 
-fn source(template: Option<&Template>, fields: &Fields) -> Result<ComposeSource> {
+fn source(basis: &Basis, fields: &Fields) -> Result<ComposeSource> {
     let mut source = ComposeSource {
         team: fields.text("team").to_owned(),
         managed: fields.all("managed").map(str::to_owned).collect(),
         pull: fields.has("pull"),
-        ..ComposeSource::default()
+        catalog: basis.catalog.clone(),
+        // The project remembers its domains itself.
+        domains: Vec::new(),
+        origin: String::new(),
+        ..basis.stored.clone().unwrap_or_default()
     };
-    if let Some(template) = template {
+    if let Some(template) = &basis.template {
         for name in template.variables.keys() {
             let value = fields.optional(&format!("{VARIABLE}{name}"));
             source.variables.extend(value.map(|value| (name.clone(), value.to_owned())));
@@ -194,10 +263,11 @@ fn source(template: Option<&Template>, fields: &Fields) -> Result<ComposeSource>
         return Ok(template.source(source));
     }
     fields.required("compose")?;
-    for (field, path) in [("compose", "compose.yaml"), ("env", ".env")] {
+    for field in ["compose", "env"] {
         // Browsers send every line break of a textarea as CRLF.
-        let text = fields.raw(field).replace("\r\n", "\n");
-        source.files.insert(path.to_owned(), ComposeFile::new(text));
+        let (path, text) =
+            (path_of(&source, field).to_owned(), fields.raw(field).replace("\r\n", "\n"));
+        source.files.entry(path).or_default().data = text.into_bytes();
     }
     Ok(source)
 }
@@ -205,12 +275,18 @@ fn source(template: Option<&Template>, fields: &Fields) -> Result<ComposeSource>
 async fn submit(
     api: &Client,
     existing: Option<&str>,
-    template: Option<Template>,
+    basis: Basis,
     fields: &Fields,
 ) -> Result<Done> {
     let name = existing.map_or_else(|| new_name(fields), Ok)?;
-    let source = source(template.as_ref(), fields)?;
-    let managed = source.managed.clone();
+    let mut source = source(&basis, fields)?;
+    let (managed, Basis { template, catalog, .. }) = (source.managed.clone(), basis);
+    if let Some(template) = &template
+        && existing.is_none()
+        && !fields.has("no_managed")
+    {
+        api.accept_template_offers(name, template, &mut source).await?;
+    }
     let mut request = ComposeRequest::up(source);
     let plan = api.plan_compose(name, &request).await?;
     if existing.is_none() && !plan.is_new {
@@ -218,21 +294,23 @@ async fn submit(
         return Err(Error::field("name", message));
     }
     let confirmed = fields.optional("digest");
-    let is_confirmed = existing.is_none() && template.is_some() || confirmed == Some(&plan.digest);
+    let is_confirmed = existing.is_none() && template.is_some() && catalog.is_empty()
+        || confirmed == Some(&plan.digest);
     if is_confirmed && plan.refusals.is_empty() {
         request.digest = Some(plan.digest);
         api.start_compose(name, &request).await?;
         return Ok(Done::notice("The deployment has started.").go_to(super::path(name, "")));
     }
     let variables = template.iter().flat_map(|template| template.variables.keys());
-    let names = ["name", "team", "compose", "env", "pull"].map(str::to_owned).into_iter();
+    let names =
+        ["name", "team", "compose", "env", "pull", "no_managed"].map(str::to_owned).into_iter();
     let names = names.chain(variables.map(|name| format!("{VARIABLE}{name}")));
     let values = names.map(|name| (name.clone(), fields.raw(&name).to_owned())).collect();
     let review = Review { values, managed, plan: Some(plan), has_changed: confirmed.is_some() };
     serde_json::to_string(&review).map(Done::draft).map_err(|_| Error::Internal)
 }
 
-fn new_name(fields: &Fields) -> Result<&str> {
+pub(super) fn new_name(fields: &Fields) -> Result<&str> {
     let name = fields.required("name")?;
     let advice = || {
         Error::field("name", "Use lowercase letters and digits, with single dashes between them.")

@@ -1,4 +1,4 @@
-//! The gallery of built-in templates.
+//! The gallery of the built-in templates, or of those of another catalog.
 
 use askama::filters::HtmlSafe;
 use axum::Router;
@@ -7,6 +7,7 @@ use controller_api::Template;
 use kit_http::routing::get;
 use serde::Deserialize;
 
+use crate::error::Error;
 use crate::page::{Page, View, render};
 use crate::{Routes, ui};
 
@@ -35,10 +36,17 @@ pub(super) fn mark(template: &Template) -> Mark {
     Mark { name: template.name.clone(), hue }
 }
 
+/// Other catalogs have no titles.
+pub(super) fn title(template: &Template) -> &str {
+    if template.title.is_empty() { &template.name } else { &template.title }
+}
+
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Selection {
+pub(super) struct Selection {
     search: String,
+    /// The URL of a catalog. Empty for the built-in templates.
+    pub(super) catalog: String,
 }
 
 #[derive(askama::Template)]
@@ -46,14 +54,24 @@ struct Selection {
 struct GalleryPage {
     page: Page,
     search: String,
+    catalog: String,
+    /// Why the catalog cannot be shown.
+    problem: Option<String>,
     templates: Vec<Template>,
 }
 
-async fn show(page: Page, Query(Selection { search }): Query<Selection>) -> View {
-    let (mut templates, wanted) = (page.api.templates().await?, search.to_lowercase());
+async fn show(page: Page, Query(Selection { search, catalog }): Query<Selection>) -> View {
+    let (catalog, wanted) = (catalog.trim().to_owned(), search.to_lowercase());
+    let (mut templates, problem) = match catalog.as_str() {
+        "" => (page.api.templates().await?, None),
+        url => match page.api.catalog(url).await {
+            Ok(templates) => (templates, None),
+            Err(error) => (Vec::new(), Some(Error::from(error).message())),
+        },
+    };
     templates.retain(|Template { name, title, description, .. }| {
         let text = format!("{name} {title} {description}").to_lowercase();
         wanted.split_whitespace().all(|word| text.contains(word))
     });
-    render(&GalleryPage { page, search, templates })
+    render(&GalleryPage { page, search, catalog, problem, templates })
 }

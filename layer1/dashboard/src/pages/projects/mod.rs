@@ -4,9 +4,14 @@ mod actions;
 mod editor;
 mod gallery;
 mod plan;
+mod repository;
+mod source;
 mod view;
 
-use controller_api::{AppState, ComposeAction, ComposeOperation, ComposeProject, Role};
+use controller_api::{
+    AppState, Client, ComposeAction, ComposeOperation, ComposeProject, ComposeSource, DEFAULT_TEAM,
+    Role,
+};
 
 use super::apps::{app_badge, state_badge};
 use crate::error::{Error, Result};
@@ -15,7 +20,12 @@ use crate::ui::{self, Badge, Command, Tone};
 use crate::{Config, Routes};
 
 pub(super) fn routes() -> Routes {
-    actions::routes().merge(editor::routes()).merge(gallery::routes()).merge(view::routes())
+    actions::routes()
+        .merge(editor::routes())
+        .merge(gallery::routes())
+        .merge(repository::routes())
+        .merge(source::routes())
+        .merge(view::routes())
 }
 
 /// The project that the app belongs to or deploys, if the visitor can see it.
@@ -41,6 +51,26 @@ async fn require(page: &Page, name: &str, role: Role) -> Result<ComposeProject> 
     let project = page.api.compose_project(name).await?;
     let refusal = || Error::Refused(format!("This page requires the role {role} on the project."));
     (project.role >= Some(role)).then_some(project).ok_or_else(refusal)
+}
+
+/// `None` if the source is not stored, or the controller is older.
+async fn stored_source(
+    api: &Client,
+    project: &str,
+    revision: Option<u32>,
+) -> Result<Option<ComposeSource>> {
+    match api.compose_source(project, revision).await {
+        Err(error) if error.is_conflict() || error.is_not_found() => Ok(None),
+        source => Ok(Some(source?)),
+    }
+}
+
+/// The teams in which the visitor may create a project.
+async fn administered_teams(page: &Page) -> Result<Vec<String>> {
+    let teams = page.api.teams().await?.into_iter().filter(|team| team.role >= Role::Admin);
+    let mut teams = Vec::from_iter(teams.map(|team| team.name));
+    teams.sort_by_key(|team| team != DEFAULT_TEAM);
+    Ok(teams)
 }
 
 fn can_restore(page: &Page, team: &str) -> bool {

@@ -74,11 +74,6 @@ impl ProjectPage {
         self.has_role(Role::Deployer) && super::running(&self.project).is_none()
     }
 
-    /// A template of another catalog is available only to the command line.
-    fn can_update(&self) -> bool {
-        self.can_change() && self.project.template.is_some() == self.template.is_some()
-    }
-
     /// The page that deploys the current revision again, which also starts a stopped project.
     fn current_revision(&self) -> Option<String> {
         let revision = self.project.revisions.first().filter(|_| self.can_change())?;

@@ -1,0 +1,101 @@
+//! The stored sources of a project, and templates from another catalog.
+
+use axum::Router;
+use axum::routing::get;
+use controller_api::{ComposeAction, ComposeFile, ComposeRequest, ComposeSource, REGISTRY_AUTH};
+use fixture::{JobBehaviour, On};
+
+use super::world::{World, run, source};
+use crate::support::serve;
+
+const FILE: &str = "services:\n  web:\n    image: shop:1\n    environment: [COLOR=$COLOR]\n";
+
+fn colored(color: &str, comment: &str) -> ComposeSource {
+    let mut colored = source(&format!("{FILE}{comment}"));
+    colored.files.insert(".env".to_owned(), ComposeFile::new(format!("COLOR={color}\n")));
+    colored
+}
+
+#[tokio::test]
+async fn each_revision_and_the_latest_attempt_keep_their_source() {
+    let world = World::start().await;
+    let api = world.api();
+    let stored = async |revision: Option<u32>| api.compose_source("shop", revision).await.unwrap();
+    let mut first = colored("crimson", "");
+    first.variables.insert(REGISTRY_AUTH.to_owned(), "me:secret@registry.invalid".to_owned());
+    world.apply(&ComposeRequest::up(first)).await;
+    let title = world.current("web").await.description;
+    assert!(title.starts_with("Deploy shop:1"), "{title}");
+    world.apply(&ComposeRequest::up(colored("blue", ""))).await;
+    assert_eq!(
+        world.apply(&ComposeRequest::up(colored("blue", "# note\n"))).await.revision,
+        Some(2)
+    );
+    assert_eq!(stored(Some(1)).await, colored("crimson", ""));
+    assert_eq!(stored(Some(2)).await, colored("blue", "# note\n"));
+    assert_eq!(world.count("compose_sources WHERE source::text LIKE '%compose.yaml%'").await, 0);
+
+    world.scheduler.set_rule(|release| match release.env["COLOR"].as_str() {
+        "black" => JobBehaviour::Crash,
+        _ => JobBehaviour::Work,
+    });
+    assert!(run(&api, "shop", &ComposeRequest::up(colored("black", ""))).await.error.is_some());
+    assert_eq!(stored(None).await, colored("black", ""));
+    world
+        .apply(&ComposeRequest {
+            revision: Some(1),
+            ..ComposeRequest::new(ComposeAction::Rollback)
+        })
+        .await;
+    for revision in [None, Some(3)] {
+        assert_eq!(stored(revision).await, colored("crimson", ""));
+    }
+    assert!(api.compose_source("shop", Some(9)).await.unwrap_err().is_conflict());
+    let viewer = world.user("bob", "viewer", On::Team("default")).await;
+    assert_eq!(viewer.get("/compose/shop/source").await.status, 403);
+
+    world.sql("DELETE FROM compose_revisions WHERE number = 1").await;
+    world.apply(&ComposeRequest::up(colored("green", ""))).await;
+    assert_eq!(world.count("compose_sources WHERE number = 1").await, 0);
+}
+
+#[test]
+fn sources_are_compared_by_line() {
+    let old = source("a\nb\nc\nd\ne\nf\ng\nh\ni\n");
+    let mut new = source("b\nc\nd\ne\nf\ng\nH\ni\nj\n");
+    new.files.insert("icon".to_owned(), ComposeFile::new([0, 1]));
+    new.variables.insert("A".to_owned(), "1".to_owned());
+    let found =
+        old.differences(&new).into_iter().map(|it| format!("{}: {}", it.name, it.lines.join(",")));
+    assert_eq!(
+        Vec::from_iter(found),
+        ["(variables): +A=1", "compose.yaml: -a, b, c,@@, f, g,-h,+H, i,+j", "icon: +(not text)"]
+    );
+    assert!(old.differences(&old).is_empty());
+    let [long, other] = ["x", "y"].map(|line| source(&format!("{line}\n").repeat(2000)));
+    assert_eq!(long.differences(&other)[0].lines.len(), 4000);
+}
+
+#[tokio::test]
+async fn a_catalog_is_fetched_from_allowed_addresses_for_deployers() {
+    let world = World::start().await;
+    let catalog = Router::new()
+        .route("/meta.json", get(async || r#"[{"id": "notes", "version": "2"}, {"id": "../x"}]"#))
+        .route("/blueprints/notes/template.toml", get(async || "variables.color = 'red'"))
+        .route("/blueprints/notes/docker-compose.yml", get(async || FILE));
+    let (url, api) = (format!("http://{}", serve(&world.tasks, catalog).await), world.api());
+    assert!(api.catalog(&url).await.unwrap_err().to_string().contains("cannot read meta.json"));
+    world.sql("INSERT INTO egress_networks (network) VALUES ('127.0.0.1/32')").await;
+    assert_eq!(
+        Vec::from_iter(api.catalog(&url).await.unwrap().into_iter().map(|it| it.name)),
+        ["notes"]
+    );
+    let notes = api.catalog_template(&url, "notes").await.unwrap();
+    assert_eq!((notes.files.len(), notes.variables["color"].as_deref()), (2, Some("red")));
+    assert!(api.catalog_template(&url, "other").await.unwrap_err().to_string().contains("404"));
+    assert!(
+        api.catalog(&format!("{url}/meta.json?")).await.unwrap_err().to_string().contains("query")
+    );
+    let viewer = world.user("bob", "viewer", On::Team("default")).await;
+    assert!(viewer.api().catalog(&url).await.unwrap_err().to_string().contains("role deployer"));
+}
