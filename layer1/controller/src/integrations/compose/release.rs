@@ -76,6 +76,12 @@ impl NewRelease<'_> {
         };
         release.processes.clone_from(&current.processes);
         release.meta.insert(META_OPERATION.to_owned(), operation.to_string());
+        // The artifact has only its name in the cluster's registry, which would become the release's description.
+        let image = match &service.source {
+            compose_plan::Source::Image(reference) => reference,
+            compose_plan::Source::Build(_) => &member.app.name,
+        };
+        release.meta.insert(controller_api::META_IMAGE.to_owned(), image.clone());
         let revisions = match difference.has_drifted {
             true => store::compose::definitions(change.tx(), &member.group, &member.name).await?,
             false => Vec::new(),

@@ -202,6 +202,7 @@ volumes: {data: {}, themes: {}}
     FakeBuilder::upload(&world.api(), "default", b"context").await;
     world.apply(&request).await;
     let first = world.current("web").await;
+    assert_eq!(first.meta[controller_api::META_IMAGE], "shop-web");
     let paths = Vec::from_iter(first.processes["web"].volumes.iter().map(|it| &it.path));
     assert_eq!(paths, ["/data", "/html/themes", "/html"]);
 

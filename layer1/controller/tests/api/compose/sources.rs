@@ -24,8 +24,7 @@ async fn each_revision_and_the_latest_attempt_keep_their_source() {
     let mut first = colored("crimson", "");
     first.variables.insert(REGISTRY_AUTH.to_owned(), "me:secret@registry.invalid".to_owned());
     world.apply(&ComposeRequest::up(first)).await;
-    let title = world.current("web").await.description;
-    assert!(title.starts_with("Deploy shop:1"), "{title}");
+    assert_eq!(world.current("web").await.meta[controller_api::META_IMAGE], "shop:1");
     world.apply(&ComposeRequest::up(colored("blue", ""))).await;
     assert_eq!(
         world.apply(&ComposeRequest::up(colored("blue", "# note\n"))).await.revision,
