@@ -15,7 +15,7 @@ use controller_api::{
     ComposeSource,
 };
 
-use self::apply::{Change, Deletion, RunArgs};
+use self::apply::{Change, ConsentArgs, Deletion, RunArgs};
 use self::project::{FileArgs, Location};
 use super::{export, log};
 use crate::connection::Controller;
@@ -49,7 +49,7 @@ enum Action {
         run: RunArgs,
         /// Repository that the cluster fetches and deploys, optionally with a branch, tag or commit
         /// after #. With -, stdin has the URL
-        #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate"])]
+        #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate", "overwrite", "allow_detach"])]
         git: Option<String>,
         #[command(flatten)]
         selection: SelectionArgs,
@@ -138,6 +138,8 @@ enum Action {
         #[arg(value_name = "revision")]
         revision: Option<u32>,
         #[command(flatten)]
+        consent: ConsentArgs,
+        #[command(flatten)]
         run: RunArgs,
     },
     /// List the project's revisions
@@ -225,6 +227,8 @@ pub(super) struct UpdateArgs {
     /// With --remove-orphans, also delete those that have volumes or databases
     #[arg(long, requires = "remove_orphans")]
     volumes: bool,
+    #[command(flatten)]
+    pub(super) consent: ConsentArgs,
 }
 
 impl UpdateArgs {
@@ -326,10 +330,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             let deletion = if volumes { Deletion::All } else { Deletion::Nothing };
             Change::new(current()?, request, deletion).apply(&run, context).await
         }
-        Action::Rollback { revision, run } => {
+        Action::Rollback { revision, consent, run } => {
             let request =
                 ComposeRequest { revision, ..ComposeRequest::new(ComposeAction::Rollback) };
-            Change::new(current()?, request, Deletion::Nothing).apply(&run, context).await
+            Change::new(current()?, request, Deletion::Nothing)
+                .with_consent(&consent)
+                .apply(&run, context)
+                .await
         }
         Action::Ps(args) => status::services(&current()?, &args, context).await,
         Action::Logs { services, options } => {

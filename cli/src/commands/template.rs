@@ -182,7 +182,8 @@ async fn deploy(args: DeployArgs, context: &mut Context<'_>) -> Result<()> {
             .await
             .map_err(failed)?;
     }
-    let change = Change::new(project.clone(), ComposeRequest::up(source), args.update.deletion());
+    let change = Change::new(project.clone(), ComposeRequest::up(source), args.update.deletion())
+        .with_consent(&args.update.consent);
     if args.dry_run {
         return change.show(false, context).await;
     }

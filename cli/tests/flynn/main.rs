@@ -16,6 +16,7 @@ mod changes;
 mod clusters;
 mod completion;
 mod compose;
+mod compose_model;
 mod control_characters;
 mod controller;
 mod cron;

@@ -24,6 +24,17 @@ pub(in crate::commands) struct RunArgs {
     pub(in crate::commands) detach: bool,
 }
 
+/// What an operation does only if it is told to. `--yes` implies neither.
+#[derive(Debug, Default, clap::Args)]
+pub(in crate::commands) struct ConsentArgs {
+    /// Replace values that were set by hand with those of the file
+    #[arg(long)]
+    overwrite: bool,
+    /// Let services lose a volume or database, or get another in its place
+    #[arg(long)]
+    allow_detach: bool,
+}
+
 impl RunArgs {
     /// Fails unless the user agrees.
     pub(super) fn confirm(&self, question: &str, context: &mut Context<'_>) -> Result<()> {
@@ -62,6 +73,12 @@ impl Change {
         deletion: Deletion,
     ) -> Self {
         Self { name, request, deletion, contexts: None }
+    }
+
+    pub(in crate::commands) fn with_consent(mut self, consent: &ConsentArgs) -> Self {
+        self.request.overwrite = consent.overwrite;
+        self.request.allow_detach = consent.allow_detach;
+        self
     }
 
     pub(super) fn with_contexts(self, project: Project) -> Self {
@@ -122,13 +139,20 @@ impl Change {
     ) -> Result<()> {
         let controller = context.controller()?;
         let mut plan = self.plan(&controller).await?;
+        let is_asked = !run.yes && context.environment.reads_from_terminal;
+        if is_asked && !plan.detached.is_empty() && !self.request.allow_detach {
+            self.request.allow_detach = true;
+            plan = self.plan(&controller).await?;
+        }
         check(&plan)?;
-        if !run.yes && context.environment.reads_from_terminal && self.offer(&plan, context)? {
+        if is_asked && self.offer(&plan, context)? {
             plan = self.plan(&controller).await?;
         }
         print(&plan, context)?;
         if !self.request.delete.is_empty() {
             run.confirm("Delete these services with their data?", context)?;
+        } else if !plan.detached.is_empty() {
+            run.confirm("Apply these changes, and detach this data?", context)?;
         } else if plan.has_changes() {
             run.confirm("Apply these changes?", context)?;
         }

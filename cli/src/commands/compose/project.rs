@@ -97,7 +97,9 @@ impl Location {
         let variable = |name: &str| environment.variables.get(name).cloned();
         let project = compose_client::read(&self.directory, Some(&self.name), options, &variable)?;
         let request = ComposeRequest::up(project.source.clone());
-        Ok(Change::new(self.name, request, update.deletion()).with_contexts(project))
+        Ok(Change::new(self.name, request, update.deletion())
+            .with_consent(&update.consent)
+            .with_contexts(project))
     }
 }
 

@@ -139,6 +139,12 @@ pub struct ComposeRequest {
     /// The digest of the plan that was confirmed. If the plan is now another, nothing starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<String>,
+    /// Whether the files' values replace those that were set by hand on the services' apps.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub overwrite: bool,
+    /// Whether services may lose the volumes and databases in the plan's `detached`. Set it only on a person's word.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_detach: bool,
     /// Limits `up` or `down` to some services. Such an operation records no revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<ComposeSelection>,
@@ -175,6 +181,8 @@ impl ComposeRequest {
             delete: BTreeSet::new(),
             digest: None,
             selection: None,
+            overwrite: false,
+            allow_detach: false,
         }
     }
 
@@ -197,6 +205,9 @@ pub struct ComposePlan {
     pub notes: Vec<ComposeMessage>,
     /// All reasons why the operation cannot start.
     pub refusals: Vec<ComposeMessage>,
+    /// The data that services would no longer reach. Without `allow_detach`, each one is also a refusal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub detached: Vec<ComposeMessage>,
     /// Services that could be managed databases.
     pub offers: Vec<ComposeOffer>,
     /// The services that the request's `delete` may name.
@@ -235,7 +246,7 @@ pub struct ComposeChange {
     /// The name of its app.
     pub app: String,
     pub kind: ComposeChangeKind,
-    /// One line for each difference, such as `image nginx:1.27`.
+    /// One line for each difference, such as `image nginx:1.27`, and for what was set by hand and is kept.
     pub details: Vec<String>,
 }
 

@@ -69,6 +69,8 @@ pub(crate) struct Progress {
     pub(crate) before: Option<Resource>,
     /// Whether a rotation has yet to search for copies of the old password.
     pub(crate) has_unsettled_copies: bool,
+    /// The database of a compose project that the operation's resource replaces, and the name of its service.
+    pub(crate) switched: Option<(Resource, String)>,
     /// The apps that have yet to follow it.
     pub(crate) targets: Vec<Target>,
     /// Why the operation will end as failed.

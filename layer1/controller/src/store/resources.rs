@@ -103,11 +103,18 @@ pub(crate) async fn find(db: &impl Db, id: &ResourceId) -> Result<Owned> {
 
 /// The current record of a resource, which is another one if it was removed and restored.
 pub(crate) async fn find_again(db: &impl Db, resource: &Resource) -> Result<Owned> {
+    find_external(db, resource.provider.as_ref(), &resource.external_id).await
+}
+
+pub(crate) async fn find_external(
+    db: &impl Db,
+    provider: Option<&ProviderId>,
+    external_id: &str,
+) -> Result<Owned> {
     let query = format!(
         "{SELECT} WHERE deleted_at IS NULL AND provider_id = $1::text::uuid AND external_id = $2"
     );
-    let provider = rows::text_of(resource.provider.as_ref());
-    one(db, &query, &[&provider, &resource.external_id], owned_from_row).await
+    one(db, &query, &[&rows::text_of(provider), &external_id], owned_from_row).await
 }
 
 /// The last record of a removed resource, unless it was restored since.

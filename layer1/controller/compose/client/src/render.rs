@@ -32,6 +32,7 @@ pub fn render_plan(plan: &ComposePlan) -> Vec<String> {
             format!("note: the data of service {service} is kept: {data}")
         });
     }
+    lines.extend(plan.detached.iter().map(|it| format!("warning: {it}")));
     lines.iter().map(|line| printable(line)).collect()
 }
 

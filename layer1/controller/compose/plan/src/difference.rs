@@ -35,8 +35,7 @@ impl Change {
     }
 }
 
-/// The entries that the project has set or removed since `stored`. Applying only these to an app keeps what the user
-/// has changed by command.
+/// The entries that the project has set or removed since `stored`.
 pub fn merge<K: Ord + Clone, V: PartialEq + Clone>(
     stored: &BTreeMap<K, V>,
     desired: &BTreeMap<K, V>,

@@ -95,6 +95,7 @@ pub(crate) async fn create(
         let names = membership::check_names(controller, change.tx(), &saved.names).await?;
         let app = membership::join(change, caller, &id, &group.id, &names).await?;
         let state = ServiceState {
+            external_id: None,
             built: None,
             deployed: None,
             routes: BTreeSet::new(),
@@ -155,7 +156,17 @@ pub(crate) async fn start(
     }
     store::compose::put(change, &group.id, &settings).await?;
     let (action, delete) = (ComposeAction::Up, BTreeSet::new());
-    let order = Order { action, target, delete, pull: false, registry_auth: None, origin };
+    // A warning has named each database that is missing.
+    let order = Order {
+        action,
+        target,
+        delete,
+        pull: false,
+        registry_auth: None,
+        origin,
+        overwrite: false,
+        allow_detach: true,
+    };
     let operation = super::enqueue(change, (caller, author), group, &order, warnings).await?;
     let revision = ComposeRevision {
         number: 1,

@@ -62,6 +62,7 @@ pub(crate) async fn ensure(
             label: String::new(),
             is_orphan: false,
             provider: None,
+            external_id: None,
             built: None,
             deployed: None,
             is_stale: false,
@@ -78,7 +79,7 @@ pub(crate) async fn ensure(
         if kind == ComposeServiceKind::Database
             && state.provider.replace(label.to_owned()).as_deref() != Some(label)
         {
-            member.database = None;
+            (member.database, state.external_id) = (None, None);
         }
         member.save(change).await?;
     }

@@ -5,10 +5,13 @@
 //! `definition` creates a project again, for `import` and for a `deleted` one.
 
 pub(crate) mod catalog;
+pub(crate) mod databases;
 pub(crate) mod definition;
 pub(crate) mod deleted;
 pub(crate) mod deletion;
+mod detached;
 pub(crate) mod difference;
+mod drift;
 pub(crate) mod import;
 pub(crate) mod kept_source;
 pub(crate) mod members;
@@ -204,7 +207,9 @@ async fn make_plan(
     request: ComposeRequest,
 ) -> Result<Planned> {
     check_fields(&request)?;
-    let ComposeRequest { action, source, revision, delete, selection, .. } = request;
+    let ComposeRequest {
+        action, source, revision, delete, selection, overwrite, allow_detach, ..
+    } = request;
     let client = controller.client().await?;
     let project = match action {
         ComposeAction::Up => Project::find(&client, caller, &name).await?,
@@ -244,7 +249,16 @@ async fn make_plan(
         ..Settings::default()
     });
     let (target, origin) = (Target::default(), String::new());
-    let mut order = Order { action, target, delete, pull: false, registry_auth: None, origin };
+    let mut order = Order {
+        action,
+        target,
+        delete,
+        pull: false,
+        registry_auth: None,
+        origin,
+        overwrite,
+        allow_detach,
+    };
     if let Some(project) = project.as_ref().filter(|_| action == ComposeAction::Rollback) {
         let previous = revisions.get(1).map(|it| it.number);
         let number = revision.or(settings.rollback_to).or(previous);
@@ -281,7 +295,8 @@ async fn make_plan(
     }
     rehearsal::rehearse(controller, caller, group, &order, &mut plan).await?;
     // The digest covers only what the plan shows: a new template's passwords differ from one request to the next.
-    let shown = serde_json::to_vec(&(action, &plan.team, &plan.services, &order.origin));
+    let shown =
+        serde_json::to_vec(&(action, &plan.team, &plan.services, &plan.detached, &order.origin));
     plan.digest = hex::encode(Sha256::digest(shown.map_err(|error| Error::internal(&error))?));
     Ok(Planned { plan, project, settings, order: Some(order) })
 }
@@ -311,6 +326,9 @@ fn check_fields(request: &ComposeRequest) -> Result<()> {
     }
     if request.revision.is_some() && action != ComposeAction::Rollback {
         return Err(Error::field("revision", format!("does not apply to {action}")));
+    }
+    if action == ComposeAction::Down && (request.overwrite || request.allow_detach) {
+        return Err(Error::invalid("overwrite and allow_detach do not apply to down"));
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ pub(crate) struct Member {
     pub(crate) id: AppId,
     pub(crate) app: App,
     pub(crate) state: ServiceState,
-    /// The managed database that its app owns.
+    /// The managed database that the service stands for.
     pub(crate) database: Option<Resource>,
 }
 
@@ -40,14 +40,9 @@ impl Member {
 
 pub(crate) async fn members(db: &impl GenericClient, group: &GroupId) -> Result<Members> {
     let mut members = summaries(db, group, true).await?;
-    for member in members.values_mut() {
-        let Some(provider) = &member.state.provider else { continue };
-        let Some(provider) = optional(store::providers::find(db, provider).await)? else {
-            continue;
-        };
-        let resources = store::resources::of_app(db, &member.id).await?.into_iter();
-        member.database =
-            resources.filter(|it| it.provider == provider.id).min_by_key(|it| it.created_at);
+    for name in Vec::from_iter(members.keys().cloned()) {
+        let database = super::databases::find(db, &members, &name).await?;
+        members.entry(name).and_modify(|member| member.database = database);
     }
     Ok(members)
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use compose_plan::Service;
 use controller_api::{
     ArtifactSource, ComposeAction, ComposeChange, ComposeChangeKind as Kind, ComposeDeletion,
-    ComposePlan, ComposeServiceKind, Group, NewGroup, Release, ResourceKind, Role,
+    ComposePlan, ComposeServiceKind, Group, NewGroup, ResourceKind, Role,
 };
 use kit_http::{ApiError, ErrorCode};
 use kit_ids::{ArtifactId, OperationId};
@@ -21,7 +21,7 @@ use super::project::{self, Member, Members};
 use super::release::{NewRelease, PROCESS_TYPE};
 use super::routes::{self, Action};
 use super::source::{self, message};
-use super::{deletion, members};
+use super::{databases, deletion, detached, members};
 use crate::apps::releases::Author;
 use crate::apps::{groups, quotas};
 use crate::error::{Error, Result, optional};
@@ -124,6 +124,7 @@ impl Rehearsal<'_, '_> {
         self.stop().await?;
         if order.action != ComposeAction::Down {
             self.apps(&group).await?;
+            self.databases(&group).await?;
             self.routes().await?;
             self.services().await?;
             self.quotas().await?;
@@ -236,6 +237,22 @@ impl Rehearsal<'_, '_> {
         Ok(())
     }
 
+    /// A service whose app is new may have a database already, because other services still use it.
+    async fn databases(&mut self, group: &Group) -> Result<()> {
+        let order = self.order;
+        if order.target.desired.databases.is_empty() {
+            return Ok(());
+        }
+        self.members = project::members(self.change.tx(), &group.id).await?;
+        for name in order.target.desired.databases.keys() {
+            let member = self.members.get(name);
+            if let Some(text) = member.and_then(|it| databases::loss(&self.members, it)) {
+                self.detach(name, &text);
+            }
+        }
+        Ok(())
+    }
+
     async fn routes(&mut self) -> Result<()> {
         let (controller, caller, order) = (self.controller, self.caller, self.order);
         for mut route in routes::changes(self.change.tx(), &self.members, &order.target).await? {
@@ -281,7 +298,7 @@ impl Rehearsal<'_, '_> {
             let Some(member) = members.get(name) else { continue };
             let db = self.change.tx();
             let difference =
-                Difference::new(db, (&members, member), (desired, service), artifact.as_ref())
+                Difference::new(db, (&members, member), (order, service), artifact.as_ref())
                     .await?;
             let mut reasons = difference.reasons.clone();
             let restarts =
@@ -305,7 +322,6 @@ impl Rehearsal<'_, '_> {
             let mut release = difference.current.clone();
             if difference.needs_release {
                 deployed.insert(name.clone());
-                self.warn_of_hidden_data(name, service, &release);
                 // The release refers to the volumes' owners, whose refusals are reported already.
                 let mut owners = super::difference::volumes(desired, service).into_values();
                 if owners.any(|it| {
@@ -318,7 +334,16 @@ impl Rehearsal<'_, '_> {
                 let savepoint = self.change.savepoint().await?;
                 let by = (&OperationId::random(), &Author::default());
                 let created = new.create(&mut self.change, self.caller, by).await;
-                release = self.settle(savepoint, name, created).await?.unwrap_or_default();
+                let created = self.settle(savepoint, name, created).await?;
+                if let Some(created) = &created {
+                    for text in detached::find(self.change.tx(), &new, created).await? {
+                        self.detach(name, &text);
+                    }
+                }
+                release = created.unwrap_or_default();
+            }
+            if !difference.kept.is_empty() {
+                self.note(name, Kind::Unchanged, difference.kept.clone());
             }
             self.memory.0 += self.memory_of(member).await?;
             let limits = release.processes.get(PROCESS_TYPE).map(|it| &it.resources);
@@ -367,16 +392,15 @@ impl Rehearsal<'_, '_> {
         Ok(None)
     }
 
-    fn warn_of_hidden_data(&mut self, name: &str, service: &Service, current: &Release) {
-        for volume in current.processes.get(PROCESS_TYPE).into_iter().flat_map(|it| &it.volumes) {
-            let mount = service.mounts.get(&volume.path).filter(|it| it.volume != volume.name);
-            if let Some(mount) = mount.filter(|_| !volume.name.is_empty()) {
-                let text = format!(
-                    "{} gets the volume {} instead of {}, whose data is kept but not copied",
-                    volume.path, mount.volume, volume.name
-                );
-                self.plan.notes.push(message(name, text));
-            }
+    fn detach(&mut self, service: &str, text: &str) {
+        if self.order.target.is_images_only() {
+            return;
+        }
+        self.plan.detached.push(message(service, text));
+        if !self.order.allow_detach {
+            let text =
+                format!("{text}. To accept that, confirm it in a terminal or pass --allow-detach");
+            self.plan.refusals.push(message(service, text));
         }
     }
 

@@ -1,22 +1,22 @@
-//! Creates the release of a service. It edits the app's current release with what has changed in the definition, so
-//! settings that were made by hand stay until the file changes them too.
+//! Creates the release of a service. It edits the app's current release, so settings that were made by hand stay
+//! (`drift`).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use compose_plan::{Desired, HealthCheck, Process, Service, Value};
-use controller_api::resource_variables as variables;
 use controller_api::{
-    Artifact, CommandCheck, OperationKind, OperationRequest, ProcessType, Release, ReleaseFile,
-    Resource, Role, RunSettings, Variable, VolumeReq, files, host_aliases, references,
+    Artifact, CommandCheck, ProcessType, Release, ReleaseFile, Role, RunSettings, Variable,
+    VolumeReq, files, host_aliases, references, with_defaults,
 };
 use kit_ids::OperationId;
 
+use super::databases::{self, Use};
 use super::difference::Difference;
+use super::drift::{Digests, Key};
 use super::project::{Member, Members};
 use super::routes;
+use crate::apps::fields;
 use crate::apps::releases::{self, Author};
-use crate::apps::{fields, resources};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::store;
@@ -27,6 +27,56 @@ pub(crate) const PROCESS_TYPE: &str = "web";
 /// Metadata of a release: the compose operation that created it, or the release that it is based on.
 pub(super) const META_OPERATION: &str = "compose.operation";
 
+/// What a definition asks for, on an empty release. It lacks the image, the ports, the variables of databases, and the
+/// owners and sizes of volumes.
+pub(super) fn pristine(service: &Service) -> Release {
+    let (mut release, mut process) = (Release::default(), ProcessType::default());
+    for (name, value) in service.env.clone() {
+        let variable = Variable::new("", &name);
+        match value {
+            Value::Reference(template) => references::set(&mut release, &variable, template),
+            Value::Text(text) => variable.set(&mut release, Some(text)),
+        }
+    }
+    for (name, variable) in &service.host_aliases {
+        host_aliases::set(&mut release, name, variable);
+    }
+    for (path, file) in service.files.clone() {
+        let compose_plan::File { content, mode, uid, gid, writable, is_directory, is_copy } = file;
+        let file = ReleaseFile {
+            path,
+            content,
+            mode: Some(mode),
+            uid,
+            gid,
+            writable,
+            is_directory,
+            is_copy,
+        };
+        files::set(&mut release, &file);
+    }
+    for (name, compose_plan::Limit { limit, request }) in service.limits.clone() {
+        let (limit, request) = (Some(signed(limit)), request.map(signed));
+        process.resources.0.insert(name, host_api::Resource { limit, request });
+    }
+    process.resources = with_defaults(process.resources);
+    for (path, compose_plan::Mount { volume, read_only }) in service.mounts.clone() {
+        process.volumes.push(VolumeReq { path, name: volume, read_only, ..VolumeReq::default() });
+    }
+    for path in service.temporary_mounts.iter().cloned() {
+        process.volumes.push(VolumeReq { path, delete_on_stop: true, ..VolumeReq::default() });
+    }
+    process.stop_timeout = stop_timeout(service).unwrap_or_default().into();
+    release.set_run_settings(PROCESS_TYPE, &run_settings(&service.process));
+    release.set_completes(PROCESS_TYPE, service.process.completes == Some(true));
+    release.processes.insert(PROCESS_TYPE.to_owned(), process);
+    release
+}
+
+fn stop_timeout(service: &Service) -> Option<Duration> {
+    service.process.stop_timeout_seconds.map(Duration::from_secs)
+}
+
 /// Everything that a service's next release depends on.
 pub(crate) struct NewRelease<'a> {
     pub(crate) members: &'a Members,
@@ -36,26 +86,6 @@ pub(crate) struct NewRelease<'a> {
     pub(crate) difference: &'a Difference,
     /// None while planning, if the image does not exist yet.
     pub(crate) artifact: Option<&'a Artifact>,
-}
-
-/// The earlier definitions that the current release may be based on.
-struct Edits<'a> {
-    earlier: Vec<&'a Service>,
-    service: &'a Service,
-    /// Whether the unchanged parts are set too.
-    is_complete: bool,
-}
-
-impl Edits<'_> {
-    fn of<V: Clone + PartialEq>(
-        &self,
-        part: fn(&Service) -> &BTreeMap<String, V>,
-    ) -> BTreeMap<String, Option<V>> {
-        let (empty, wanted) = (BTreeMap::new(), part(self.service));
-        let earlier = self.earlier.iter().map(|it| part(it));
-        let earlier = earlier.chain(self.is_complete.then_some(&empty));
-        earlier.flat_map(|it| compose_plan::merge(it, wanted)).collect()
-    }
 }
 
 impl NewRelease<'_> {
@@ -69,7 +99,9 @@ impl NewRelease<'_> {
         let Self { member, service, difference, .. } = *self;
         caller.require(&member.app, Role::Deployer)?;
         fields::strategy(caller, member.app.strategy)?;
-        let current = &difference.current;
+        let checked = ProcessType::default().set_stop_timeout(stop_timeout(service));
+        checked.map_err(|error| Error::invalid(error.to_string()))?;
+        let (current, wanted) = (&difference.current, pristine(service));
         let mut release = match self.artifact {
             Some(artifact) => registry_api::bare_release(&member.app, current, artifact),
             None => Release { id: None, app_id: Some(member.id.clone()), ..current.clone() },
@@ -82,124 +114,83 @@ impl NewRelease<'_> {
             compose_plan::Source::Build(_) => &member.app.name,
         };
         release.meta.insert(controller_api::META_IMAGE.to_owned(), image.clone());
+        Digests::new(&wanted).store(&mut release);
+        let of_slug = Key::of_process().filter(|_| current.is_slug());
+        for key in difference.drift.edits.iter().cloned().chain(of_slug) {
+            key.copy(&wanted, &mut release);
+        }
+        self.set_databases(change, caller, &wanted, &mut release).await?;
         let revisions = match difference.has_drifted {
             true => store::compose::definitions(change.tx(), &member.group, &member.name).await?,
             false => Vec::new(),
         };
         let deployed = member.state.deployed.as_ref().map(|it| &it.service);
-        let earlier = revisions.iter().chain(deployed).collect();
-        let edits = Edits { earlier, service, is_complete: difference.has_drifted };
-        self.set_variables(change, caller, &edits, &mut release).await?;
-        set_files(&edits, &mut release);
-        let mut process = release.processes.remove(PROCESS_TYPE).unwrap_or_default();
-        if edits.is_complete || deployed.is_none_or(|it| it.process != service.process) {
-            process.args.clear();
-            let timeout = service.process.stop_timeout_seconds.map(Duration::from_secs);
-            process.set_stop_timeout(timeout).map_err(|it| Error::invalid(it.to_string()))?;
-            release.set_run_settings(PROCESS_TYPE, &run_settings(&service.process));
-            release.set_completes(PROCESS_TYPE, service.process.completes == Some(true));
-        }
-        set_limits(&edits, &mut process);
-        set_ports(&edits, &member.app.name, &mut process);
-        self.set_volumes(&edits, &mut process)?;
-        release.processes.insert(PROCESS_TYPE.to_owned(), process);
+        let earlier = Vec::from_iter(revisions.iter().chain(deployed));
+        let process = release.processes.entry(PROCESS_TYPE.to_owned()).or_default();
+        set_ports((service, &earlier), &member.app.name, process);
+        self.complete_volumes(process)?;
         release.default_restart_after(current);
         let release = releases::create_in(change, caller, &member.id, release, author).await?;
         releases::rules::startable(&release)?;
         Ok(release)
     }
 
-    fn database(&self, name: &str) -> Option<&Resource> {
-        self.members.get(name)?.database.as_ref()
-    }
-
-    async fn set_variables(
+    async fn set_databases(
         &self,
         change: &mut Change<'_>,
         caller: &Caller,
-        edits: &Edits<'_>,
+        wanted: &Release,
         release: &mut Release,
     ) -> Result<()> {
-        let Self { member, service, .. } = *self;
-        let wanted = Vec::from_iter(service.databases.iter().filter_map(|it| self.database(it)));
-        let staying = Vec::from_iter(wanted.iter().map(|it| (*it).clone()));
-        let dropped = dropped_databases(self.members, member, service);
-        for database in &dropped {
+        let Self { members, member, service, difference, .. } = *self;
+        let database = |name: &String| members.get(name).and_then(|it| it.database.clone());
+        let staying = Vec::from_iter(service.databases.iter().filter_map(database));
+        let dropped = databases::dropped(members, member, service);
+        if !dropped.is_empty() || staying.len() < service.databases.len() {
             caller.require(&member.app, Role::Admin)?;
-            variables::remove(&mut release.env, database, &staying);
+        }
+        let before = release.env.clone();
+        databases::unset_variables(release, &dropped, &staying);
+        // The definition may have a variable of its own with the URL of a dropped database.
+        for name in service.env.keys().filter(|name| before.contains_key(*name)) {
+            if !release.env.contains_key(name) {
+                Key::Variable(name.clone()).copy(wanted, release);
+            }
+        }
+        for (name, usage) in &difference.databases {
+            let Some(database) = database(name) else { continue };
+            if *usage == Use::Other && !difference.overwrite {
+                continue;
+            }
+            if !database.apps.contains(&member.id) {
+                databases::attach(change, caller, member, database.clone()).await?;
+            }
+            let replaces = *usage == Use::Former || difference.overwrite;
+            databases::set_variables(release, service, &database, replaces);
         }
         // While planning, a new database does not exist yet, and nothing can refer to its variables.
-        let can_refer = wanted.len() == service.databases.len();
-        let mut env = edits.of(|it| &it.env);
-        for name in &service.databases {
-            let Some(database) = self.database(name) else {
-                caller.require(&member.app, Role::Admin)?;
-                continue;
-            };
-            let is_attached = database.apps.contains(&member.id);
-            if !is_attached {
-                attach(change, caller, member, database.clone()).await?;
-            }
-            let was_used = edits.earlier.last().is_some_and(|it| it.databases.contains(name));
-            let is_new = !is_attached || !was_used || edits.is_complete;
-            for (key, value) in &database.env {
-                let is_unset = env.get(key) == Some(&None) || !release.env.contains_key(key);
-                if !service.env.contains_key(key) && (is_new || is_unset) {
-                    env.insert(key.clone(), Some(Value::Text(value.clone())));
-                }
-            }
-        }
-        let restored = service.env.iter().filter(|(name, _)| !release.env.contains_key(*name));
-        if !dropped.is_empty() {
-            env.extend(restored.map(|(name, value)| (name.clone(), Some(value.clone()))));
-        }
-        for (name, value) in env {
-            let variable = Variable::new("", &name);
-            references::remove(release, &variable);
-            match value {
-                Some(Value::Reference(template)) if can_refer => {
-                    references::set(release, &variable, template);
-                }
-                Some(Value::Text(text) | Value::Reference(text)) => {
-                    variable.set(release, Some(text));
-                }
-                None => variable.set(release, None),
-            }
-        }
-        for (name, variable) in edits.of(|it| &it.host_aliases) {
-            match variable.filter(|_| can_refer) {
-                Some(variable) => host_aliases::set(release, &name, &variable),
-                None => drop(host_aliases::remove(release, &name)),
+        if staying.len() < service.databases.len() {
+            for variable in references::all(release).into_keys() {
+                let template = references::remove(release, &variable);
+                variable.set(release, template);
             }
         }
         Ok(())
     }
 
     /// A volume that the image declares and no mount covers is shared under a name derived from its path.
-    fn set_volumes(&self, edits: &Edits<'_>, process: &mut ProcessType) -> Result<()> {
+    fn complete_volumes(&self, process: &mut ProcessType) -> Result<()> {
         let Self { member, service, .. } = *self;
-        let defines = |it: &Service, path: &String| {
-            it.mounts.contains_key(path) || it.temporary_mounts.contains(path)
-        };
-        let all = || edits.earlier.iter().copied().chain([service]);
-        process.volumes.retain(|volume| !all().any(|it| defines(it, &volume.path)));
-        for (path, mount) in &service.mounts {
+        for request in &mut process.volumes {
+            let mount = service.mounts.get(&request.path).filter(|it| it.volume == request.name);
+            let Some(mount) = mount else { continue };
             let volume = self.desired.volumes.get(&mount.volume).ok_or(Error::NotFound)?;
             let owner = self.members.get(&volume.owner).ok_or_else(|| {
                 let (name, owner) = (&mount.volume, &volume.owner);
                 Error::invalid(format!("the volume {name} belongs to {owner}, which has no app"))
             })?;
-            process.volumes.push(VolumeReq {
-                path: path.clone(),
-                name: mount.volume.clone(),
-                app: if owner.id == member.id { String::new() } else { owner.id.to_string() },
-                size: volume.size.map_or(0, signed),
-                read_only: mount.read_only,
-                ..VolumeReq::default()
-            });
-        }
-        for path in service.temporary_mounts.iter().cloned() {
-            process.volumes.push(VolumeReq { path, delete_on_stop: true, ..VolumeReq::default() });
+            request.app = if owner.id == member.id { String::new() } else { owner.id.to_string() };
+            request.size = request.size.max(volume.size.map_or(0, signed));
         }
         let declared = self.artifact.map(|it| registry_api::unmounted_volumes(it, process));
         for path in declared.into_iter().flatten().filter(|it| !service.files.contains_key(it)) {
@@ -210,71 +201,17 @@ impl NewRelease<'_> {
     }
 }
 
-/// The attached databases that the service used at its last deployment, and no longer uses.
-pub(crate) fn dropped_databases<'a>(
-    members: &'a Members,
-    member: &'a Member,
-    service: &'a Service,
-) -> Vec<&'a Resource> {
-    let deployed = member.state.deployed.iter();
-    let names = deployed.flat_map(|it| it.service.databases.difference(&service.databases));
-    let databases = names.filter_map(|name| members.get(name)?.database.as_ref());
-    databases.filter(|it| it.apps.contains(&member.id)).collect()
-}
-
-pub(crate) async fn attach(
-    change: &mut Change<'_>,
-    caller: &Caller,
-    member: &Member,
-    mut database: Resource,
-) -> Result<()> {
-    let (id, provider) =
-        database.id.clone().zip(database.provider.clone()).ok_or(Error::NotFound)?;
-    let provider = store::providers::find(change.tx(), provider.as_str()).await?;
-    let request = OperationRequest::for_resource(OperationKind::Attach, &provider.name, &id);
-    resources::operations::check(change.tx(), caller, &member.app, &provider, &request).await?;
-    resources::operations::refuse_busy(change.tx(), &[id.to_string()]).await?;
-    resources::link(change, &mut database, &member.id).await
-}
-
-fn set_files(edits: &Edits<'_>, release: &mut Release) {
-    for (path, file) in edits.of(|it| &it.files) {
-        let Some(compose_plan::File { content, mode, uid, gid, writable, is_directory, is_copy }) =
-            file
-        else {
-            files::remove(release, &path);
-            continue;
-        };
-        let mode = Some(mode);
-        files::set(
-            release,
-            &ReleaseFile { path, content, mode, uid, gid, writable, is_directory, is_copy },
-        );
-    }
-}
-
-fn set_limits(edits: &Edits<'_>, process: &mut ProcessType) {
-    for (name, limit) in edits.of(|it| &it.limits) {
-        let Some(compose_plan::Limit { limit, request }) = limit else {
-            process.resources.0.remove(&name);
-            continue;
-        };
-        let (limit, request) = (Some(signed(limit)), request.map(signed));
-        process.resources.0.insert(name, host_api::Resource { limit, request });
-    }
-}
-
 /// A job is up when its first port with a domain accepts connections. The others have no check, because files often
 /// publish ports on which nothing listens.
-fn set_ports(edits: &Edits<'_>, app: &str, process: &mut ProcessType) {
-    let (wanted, main) = routes::ports(edits.service);
-    let earlier = Vec::from_iter(edits.earlier.iter().map(|it| routes::ports(it)));
+fn set_ports((service, earlier): (&Service, &[&Service]), app: &str, process: &mut ProcessType) {
+    let (wanted, main) = routes::ports(service);
+    let earlier = Vec::from_iter(earlier.iter().map(|it| routes::ports(it)));
     let has_same_main = earlier.last().is_some_and(|(_, before)| *before == main);
     process.ports.retain(|port| {
         let key = (port.port, port.protocol());
         let is_main = main.is_some_and(|main| port.is(main, "tcp"));
         let is_of_file = wanted.contains(&key) || earlier.iter().any(|it| it.0.contains(&key));
-        !edits.is_complete && (is_main && has_same_main || !is_of_file)
+        is_main && has_same_main || !is_of_file
     });
     process.service =
         main.map(|port| process.expose(app, PROCESS_TYPE, port, "tcp")).unwrap_or_default();

@@ -17,6 +17,9 @@ use super::{Db, all, execute, exists, first, rows, uncached};
 use crate::error::Result;
 use crate::store::encryption::columns::{COMPOSE_SETTINGS, COMPOSE_STATE, COMPOSE_TARGET};
 
+/// Metadata of a release: digests of the values that the project has given it.
+pub(crate) const META_APPLIED: &str = "compose.applied";
+
 /// How many of a project's revisions are kept.
 const KEPT_REVISIONS: i64 = 10;
 
@@ -67,6 +70,9 @@ pub(crate) struct ServiceState {
     pub(crate) is_orphan: bool,
     /// The provider of the managed database that the service is or was.
     pub(crate) provider: Option<String>,
+    /// The provider's ID of that database. A removal and a restore keep it, and a fork replaces it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) external_id: Option<String>,
     /// The latest image, which may not be deployed yet.
     pub(crate) built: Option<Image>,
     pub(crate) deployed: Option<Deployed>,

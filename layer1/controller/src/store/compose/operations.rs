@@ -41,6 +41,10 @@ pub(crate) struct Order {
     pub(crate) registry_auth: Option<String>,
     /// Where the files are from, or the revision that a rollback returns to.
     pub(crate) origin: String,
+    #[serde(default)]
+    pub(crate) overwrite: bool,
+    #[serde(default)]
+    pub(crate) allow_detach: bool,
 }
 
 /// An operation with everything but its order.

@@ -34,6 +34,7 @@ const OTHER_EVENTS: &[&str] = &[
 const RELEASE_META_FIELDS: &[Field] = &[
     Field(&["file:*"], Blank),
     Field(&["reference:*"], Nothing),
+    Field(&[crate::store::compose::META_APPLIED], Nothing),
     Field(&["process:*"], Part(without_commands)),
     Field(&[META_RELEASE_COMMAND], Nothing),
     Field(&[META_CRON], Nothing),

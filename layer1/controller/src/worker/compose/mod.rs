@@ -145,7 +145,7 @@ impl<'a> Run<'a> {
             Stage::Databases => {
                 match Box::pin(self.restore_databases(&mut change, members, removed)).await? {
                     Some(next) => next,
-                    None => self.create_databases(&change, members).await?,
+                    None => self.create_databases(&mut change, members).await?,
                 }
             }
             Stage::Names => self.set_names(&mut change, members).await?,

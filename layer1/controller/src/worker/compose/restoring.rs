@@ -10,7 +10,7 @@ use super::{Next, Run};
 use crate::apps::resources::{engines, operations, provisioning};
 use crate::error::{Error, Result, optional};
 use crate::integrations::compose::project::{Member, Members};
-use crate::integrations::compose::{definition, release};
+use crate::integrations::compose::{databases, definition};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::compose::operations::Status;
@@ -142,7 +142,7 @@ impl Run<'_> {
             let found = store::resources::find_again(change.tx(), &saved.resource).await?.resource;
             restored.push((saved.resource.env, found.env.clone()));
             if !found.apps.contains(&member.id) {
-                release::attach(change, &caller, member, found).await?;
+                databases::attach(change, &caller, member, found).await?;
             }
         }
         let by = (&caller, &self.author());

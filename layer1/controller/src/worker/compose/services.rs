@@ -18,10 +18,11 @@ use super::{Next, Run, failure, wait_or_advance};
 use crate::apps::{deployments, quotas, resources, volumes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
+use crate::integrations::compose::databases;
 use crate::integrations::compose::difference::{self, Difference};
 use crate::integrations::compose::members::in_order;
 use crate::integrations::compose::project::{Member, Members};
-use crate::integrations::compose::release::{self, NewRelease, PROCESS_TYPE};
+use crate::integrations::compose::release::{NewRelease, PROCESS_TYPE};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::compose::Deployed;
@@ -123,7 +124,7 @@ impl Run<'_> {
         let (desired, member) = (&self.order.target.desired, &members[name]);
         let artifact = self.operation.progress.artifacts.get(name).ok_or(Error::NotFound)?;
         let difference =
-            Difference::new(change.tx(), (members, member), (desired, service), Some(artifact))
+            Difference::new(change.tx(), (members, member), (self.order, service), Some(artifact))
                 .await?;
         if !difference.needs_deployment() {
             self.complete(change, members, name, service, false).await?;
@@ -139,7 +140,7 @@ impl Run<'_> {
         } else {
             difference.current.clone()
         };
-        if self.order.action == ComposeAction::Rollback {
+        if self.order.action == ComposeAction::Rollback || self.order.overwrite {
             volumes::check_rollback(change.tx(), &member.id, &release).await?;
         }
         let deployment = deploy(change, &caller, member, &release, difference.jobs).await?;
@@ -202,7 +203,7 @@ impl Run<'_> {
     ) -> Result<()> {
         let (desired, member) =
             (&self.order.target.desired, members.get(name).ok_or(Error::NotFound)?);
-        for database in release::dropped_databases(members, member, service) {
+        for database in databases::dropped(members, member, service) {
             resources::unlink(change, database.clone(), &member.id).await?;
         }
         let earlier = member.state.deployed.as_ref().map(|it| it.operation.clone());

@@ -5,9 +5,9 @@ use controller_api::{ComposeStep, OperationKind, OperationRequest, OperationStat
 use super::{Next, Run, wait_or_advance};
 use crate::apps::resources::operations;
 use crate::error::{Error, Result};
-use crate::integrations::compose::members;
 use crate::integrations::compose::project::Members;
 use crate::integrations::compose::routes::{self, Action, RouteChange};
+use crate::integrations::compose::{databases, members};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::compose::operations::Status;
@@ -35,8 +35,8 @@ impl Run<'_> {
     /// Each database is an operation on a resource of the service's app.
     pub(super) async fn create_databases(
         &mut self,
-        change: &Change<'_>,
-        members: &Members,
+        change: &mut Change<'_>,
+        members: &mut Members,
     ) -> Result<Next> {
         let mut waits_for = Vec::new();
         for (name, database) in &self.order.target.desired.databases {
@@ -51,6 +51,10 @@ impl Run<'_> {
                         self.fail(name, &operation.error.unwrap_or_default())
                     }
                     OperationStatus::Complete => {
+                        let id = operation.resource.ok_or(Error::NotFound)?;
+                        let created = store::resources::find(change.tx(), &id).await?.resource;
+                        let member = members.get_mut(name).ok_or(Error::NotFound)?;
+                        databases::record(change, member, created).await?;
                         for message in operation.messages.into_iter().filter(|it| it.is_warning) {
                             let (service, text) = (name.clone(), message.text);
                             self.add(ComposeStep {
@@ -66,7 +70,20 @@ impl Run<'_> {
                 }
             } else if status.is_none() && !self.is_ending() {
                 let member = member.ok_or(Error::NotFound)?;
-                if member.database.is_none() {
+                if let Some(database) = member.database.clone() {
+                    let member = members.get_mut(name).ok_or(Error::NotFound)?;
+                    // The service's app keeps the database while no other app has it.
+                    if !database.apps.contains(&member.id) {
+                        let caller = self.caller(change.tx()).await?;
+                        databases::attach(change, &caller, member, database.clone()).await?;
+                    }
+                    databases::record(change, member, database).await?;
+                } else {
+                    if let Some(loss) =
+                        databases::loss(members, member).filter(|_| !self.order.allow_detach)
+                    {
+                        return Err(Error::invalid(format!("the plan has changed: {loss}")));
+                    }
                     let caller = self.caller(change.tx()).await?;
                     let request = OperationRequest::new(OperationKind::Add, &database.provider);
                     let queued =

@@ -153,10 +153,12 @@ impl Run<'_> {
         let urls = variables::url_variables(&release.env, resource);
         self.operation.report.variables = urls.into_iter().map(str::to_owned).collect();
         let Some(old) = old else { return Ok(()) };
+        let following = Box::pin(self.plan_switch(db, caller, (&edit.app, &old))).await?;
         for (user, has_copy) in
             store::resources::holders(db, &old, &edits::markers(&provider.name, &old)).await?
         {
-            if has_copy && user.id != edit.app.id && caller.role_on(&user).is_some() {
+            let follows = user.id.as_ref().is_some_and(|id| following.contains(id));
+            if has_copy && !follows && user.id != edit.app.id && caller.role_on(&user).is_some() {
                 let text = format!(
                     "{} still uses the old database. Change its variables before you remove it.",
                     user.name
@@ -185,7 +187,7 @@ impl Run<'_> {
             | OperationKind::Fork
             | OperationKind::Recover => {}
         }
-        Ok(Next::Finish)
+        Box::pin(self.switch_project(change)).await
     }
 
     /// Detaches the resource from the operation's app, unless either was deleted.

@@ -8,6 +8,8 @@
 //! | remove | deploy, deprovision, propagate |
 //! | rotate | rotate, propagate |
 //!
+//! If the new resource replaces a database of a compose project, `propagate` follows `deploy`.
+//!
 //! Every step reads the operation from the database, and stores its result in one transaction under the worker's claim.
 //! A call to a provider is recorded as uncertain before it is sent, so that a worker that takes over repeats it. After a
 //! failure, the stage `undo` reverts what was done. A provider's rotation or removal cannot be reverted: once one may
@@ -22,6 +24,7 @@ pub(super) mod edits;
 mod password_copies;
 mod propagate;
 mod provider;
+mod switch;
 mod undo;
 
 use std::time::Duration;

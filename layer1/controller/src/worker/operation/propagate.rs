@@ -1,4 +1,4 @@
-//! The stage in which a resource's apps follow its rotation or removal. Their deployments run concurrently.
+//! The stage in which a resource's apps follow its rotation, removal or replacement. Their deployments run concurrently.
 
 use controller_api::{OperationKind, Resource, Role, ScaleRequest};
 use kit_ids::{AppId, DeploymentId};
@@ -8,7 +8,7 @@ use super::deploy::{Rollout, rollout};
 use super::{Failure, Next, Run, Step, edits, message};
 use crate::apps::formations::scaling::{self, Kind};
 use crate::apps::releases::{self, edit::Edit};
-use crate::apps::resources::passwords::Replacement;
+use crate::apps::resources::{self, passwords::Replacement};
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
@@ -17,8 +17,13 @@ use crate::store::operations::Target;
 use crate::store::scale_requests::ScaleOrigin;
 
 const INCOMPLETE: &str = "cannot deploy the new password to all apps";
+const SPLIT: &str = "cannot move all services of the project to the new database";
 
 impl Run<'_> {
+    fn is_switch(&self) -> bool {
+        self.operation.progress.switched.is_some()
+    }
+
     fn is_rotation(&self) -> bool {
         self.operation.report.kind == OperationKind::Rotate
     }
@@ -91,6 +96,8 @@ impl Run<'_> {
     fn mark_incomplete(&mut self) {
         if self.is_rotation() {
             self.operation.progress.error = Some(INCOMPLETE.to_owned());
+        } else if self.is_switch() {
+            self.operation.progress.error = Some(SPLIT.to_owned());
         }
     }
 
@@ -110,6 +117,8 @@ impl Run<'_> {
             let name = store::resources::app_name(change.tx(), &app).await?;
             let what = if self.is_rotation() {
                 "has the new password"
+            } else if self.is_switch() {
+                "uses the new database"
             } else {
                 "no longer has its variables"
             };
@@ -148,10 +157,18 @@ impl Run<'_> {
 
     async fn change_variables(
         &self,
-        change: &Change<'_>,
+        change: &mut Change<'_>,
         edit: &mut Edit,
         app: &AppId,
     ) -> Result<()> {
+        if let Some((old, _)) = &self.operation.progress.switched {
+            let mut new = self.resource(change.tx()).await?.resource;
+            edits::switch(&mut edit.release, &self.operation.report.provider, &old.env, &new.env);
+            if !new.apps.contains(app) {
+                resources::link(change, &mut new, app).await?;
+            }
+            return Ok(());
+        }
         let db = change.tx();
         let before = self.operation.progress.before.as_ref().ok_or(Error::NotFound)?;
         if self.is_rotation() {
@@ -205,8 +222,14 @@ impl Run<'_> {
         }
         self.operation.progress.targets.remove(index);
         if let Some(app) = app {
-            let text =
-                format!("{} Its deployment failed: {cause}", left_behind(&app.name, is_rotation));
+            let state = match self.is_switch() {
+                true => format!(
+                    "{} still uses the old database: move it with `flynn resource attach --replace`.",
+                    app.name
+                ),
+                false => left_behind(&app.name, is_rotation),
+            };
+            let text = format!("{state} Its deployment failed: {cause}");
             self.add(message(text, true, app.id.as_ref()));
             self.mark_incomplete();
         }

@@ -2,6 +2,7 @@
 
 mod data;
 mod deleted;
+mod drift;
 mod failures;
 mod rights;
 mod sources;
@@ -169,7 +170,11 @@ async fn drift_is_noticed_and_repaired() {
 
     let plan = world.plan(&yaml("NEW")).await;
     assert_eq!(changes(&plan), "update web, create worker");
-    let details = ["add route tcp:3022", "replace a release that was deployed outside the project"];
+    let details = [
+        "add route tcp:3022",
+        "replace a release that was deployed outside the project",
+        "return to the file's: variable NEW, variable OLD",
+    ];
     assert_eq!(plan.services[0].details, details);
     world.apply(&yaml("NEW")).await;
     assert_eq!(Vec::from_iter(world.env("shop-web").await.into_keys()), ["NEW"]);

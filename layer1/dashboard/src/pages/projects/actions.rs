@@ -44,8 +44,13 @@ async fn stop(Api(api): Api, Path(name): Path<String>) -> Result<Done> {
 }
 
 /// Starts the operation unless its plan differs from the one that the page showed.
-async fn start(api: &Client, name: &str, request: ComposeRequest, fields: &Fields) -> Result<()> {
-    let digest = api.plan_compose(name, &request).await?.digest;
+async fn start(
+    api: &Client,
+    name: &str,
+    mut request: ComposeRequest,
+    fields: &Fields,
+) -> Result<()> {
+    let digest = api.plan_compose_for_review(name, &mut request).await?.digest;
     if digest != fields.text("digest") {
         return Err(Error::invalid("The project has changed. Check the plan, then try again."));
     }
@@ -59,8 +64,8 @@ fn rollback(revision: &str) -> Result<ComposeRequest> {
 }
 
 async fn show_rollback(page: Page, Path((name, revision)): Path<(String, String)>) -> View {
-    let request = rollback(&revision)?;
-    let plan = page.api.plan_compose(&name, &request).await?;
+    let mut request = rollback(&revision)?;
+    let plan = page.api.plan_compose_for_review(&name, &mut request).await?;
     let title = format!("Deploy revision {revision} of {name}");
     render(&ConfirmPage { page, plan, title, revision: request.revision })
 }

@@ -287,8 +287,9 @@ async fn submit(
     {
         api.accept_template_offers(name, template, &mut source).await?;
     }
-    let mut request = ComposeRequest::up(source);
-    let plan = api.plan_compose(name, &request).await?;
+    let mut request =
+        ComposeRequest { overwrite: fields.has("overwrite"), ..ComposeRequest::up(source) };
+    let plan = api.plan_compose_for_review(name, &mut request).await?;
     if existing.is_none() && !plan.is_new {
         let message = "A project has this name. Choose another, or update that one under Projects.";
         return Err(Error::field("name", message));
@@ -302,8 +303,9 @@ async fn submit(
         return Ok(Done::notice("The deployment has started.").go_to(super::path(name, "")));
     }
     let variables = template.iter().flat_map(|template| template.variables.keys());
-    let names =
-        ["name", "team", "compose", "env", "pull", "no_managed"].map(str::to_owned).into_iter();
+    let names = ["name", "team", "compose", "env", "pull", "overwrite", "no_managed"]
+        .map(str::to_owned)
+        .into_iter();
     let names = names.chain(variables.map(|name| format!("{VARIABLE}{name}")));
     let values = names.map(|name| (name.clone(), fields.raw(&name).to_owned())).collect();
     let review = Review { values, managed, plan: Some(plan), has_changed: confirmed.is_some() };

@@ -1,0 +1,96 @@
+//! Random sequences of commands on a compose project and a plain app, with the invariants of `world` after each one.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `SEED` | the first seed. The default is 1 |
+//! | `MODEL_SECONDS` | for how long further seeds are tried. By default there are none |
+//! | `MODEL_STEPS` | the length of a sequence |
+//!
+//! Each distinct failure is shrunk to a short sequence, and all are reported at the end.
+
+mod steps;
+mod world;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use self::steps::Step::{
+    DeleteAndRestore, EditSecret, Fork, Push, RemoveDatabase, RemoveOld, Rollback, Rotate, Set, Up,
+};
+use self::steps::{Kind, Step, Who};
+use self::world::{Runner, Violation};
+
+const DEFAULT_STEPS: u64 = 8;
+
+fn setting(name: &str, default: u64) -> u64 {
+    std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}
+
+/// The invariant and the kind of step that broke it.
+fn signature(violation: &Violation, steps: &[Step]) -> String {
+    let step = format!("{:?}", steps.get(violation.step));
+    format!("{} after {}", violation.rule, step.split(['(', ')']).nth(1).unwrap_or("the start"))
+}
+
+/// Removes steps for as long as the same invariant is still broken.
+async fn shrink(runner: &Runner, mut steps: Vec<Step>, mut found: Violation) -> String {
+    steps.truncate(found.step + 1);
+    let mut index = 0;
+    while index + 1 < steps.len() {
+        let mut shorter = steps.clone();
+        shorter.remove(index);
+        match runner.run(&shorter).await {
+            Err(violation) if violation.rule == found.rule => {
+                shorter.truncate(violation.step + 1);
+                (steps, found) = (shorter, violation);
+            }
+            Ok(()) | Err(_) => index += 1,
+        }
+    }
+    format!("{steps:?}\n{}", found.text)
+}
+
+#[tokio::test]
+async fn random_commands_lose_no_data_and_undo_no_change() {
+    let runner = Runner::start().await;
+    let deadline = Instant::now() + Duration::from_secs(setting("MODEL_SECONDS", 0));
+    let (first, mut failures) = (setting("SEED", 1), BTreeMap::new());
+    for seed in first.. {
+        let steps = steps::generate(seed, setting("MODEL_STEPS", DEFAULT_STEPS));
+        if let Err(violation) = runner.run(&steps).await {
+            let signature = signature(&violation, &steps);
+            println!("SEED={seed}: {signature}");
+            if !failures.contains_key(&signature) {
+                let shrunk = shrink(&runner, steps, violation).await;
+                println!("{shrunk}");
+                failures.entry(signature).or_insert(format!("SEED={seed} {shrunk}"));
+            }
+        }
+        if Instant::now() >= deadline {
+            println!("SEED={first} to {seed}");
+            break;
+        }
+    }
+    let report = Vec::from_iter(failures.iter().map(|(what, how)| format!("{what}: {how}")));
+    assert!(report.is_empty(), "{}", report.join("\n\n"));
+}
+
+#[tokio::test]
+async fn sequences_that_once_lost_data_or_a_secret() {
+    let (runner, web) = (Runner::start().await, Who::Web);
+    let steps = [
+        Set(web, Kind::WriteOnlySecret),
+        Fork(web),
+        Push,
+        Rollback(web),
+        EditSecret,
+        RemoveOld(web),
+        Up,
+        RemoveDatabase,
+        Rotate(Who::Worker),
+        DeleteAndRestore,
+    ];
+    if let Err(violation) = runner.run(&steps).await {
+        panic!("{}: {}", signature(&violation, &steps), violation.text);
+    }
+}
