@@ -33,6 +33,7 @@ mod resolver;
 mod runner;
 mod scratch;
 mod settings;
+mod short_names;
 mod sinks;
 mod store;
 mod supervisor;

@@ -11,7 +11,7 @@ use host_api::{
 };
 use host_network::{
     Block, Confinement, EncryptionError, FloatingPorts, JobNetwork, JobRequest, Network,
-    NetworkError, Overlay, Restored, Subnet,
+    NetworkError, Overlay, Restored, ShortNames, Subnet,
 };
 use kit_ids::JobId;
 
@@ -60,6 +60,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     }
     /// Sets the owners of jobs on other hosts, by address.
     async fn set_remote_owners(&self, _: Vec<(Ipv4Addr, JobOwner)>) -> Result<(), NetworkError> {
+        Ok(())
+    }
+    /// Sets the jobs of all groups' short names.
+    async fn set_short_names(&self, _: ShortNames) -> Result<(), NetworkError> {
         Ok(())
     }
     /// Looks for the tunnel device, which the overlay creates.
@@ -152,6 +156,9 @@ impl NetworkDriver for Network {
     }
     async fn set_remote_owners(&self, all: Vec<(Ipv4Addr, JobOwner)>) -> Result<(), NetworkError> {
         Self::set_remote_owners(self, all).await
+    }
+    async fn set_short_names(&self, names: ShortNames) -> Result<(), NetworkError> {
+        Self::set_short_names(self, names).await
     }
     async fn follow_tunnel(&self) {
         Self::follow_tunnel(self).await;

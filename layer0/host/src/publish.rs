@@ -52,6 +52,8 @@ pub(crate) async fn publish(host: Arc<Host>) {
             "address quarantine",
             extend_quarantine(host.clone(), client.clone()),
         );
+        let short_names = crate::short_names::follow(host.clone(), client.clone());
+        tasks.spawn_until_stop("short names", short_names);
         let aggregators = follow_aggregators(host.clone(), client.clone());
         tasks.spawn_until_stop("log aggregators", aggregators);
         let instance = Instance { meta: meta(&host), ..Instance::new("tcp", &address(&host)) };

@@ -51,6 +51,14 @@ fn member(
 ) -> Option<Vec<IpAddr>> {
     let (group, name) = (names.group.as_ref()?, text(name));
     let mut addresses = zone.members(team, group.as_str(), &name);
+    // A job may bind to its own names, and finds its replicas by them.
+    if names.has_stable_addresses
+        && !addresses.is_empty()
+        && !names.own.contains(&name)
+        && let Some(address) = zone.stable_address(group.as_str(), &name)
+    {
+        return Some(vec![address.into()]);
+    }
     // A job is registered only after its process has started.
     addresses.extend(names.own.contains(&name).then_some(asker));
     let is_single_label = !name.contains('.') && !matches!(name.as_str(), "" | "localhost");

@@ -1,6 +1,6 @@
 //! The data for answers: services from the registry, and the configured cluster domain.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use discoverd_registry::Instance;
@@ -128,6 +128,16 @@ impl Zone {
         self.state.read(|registry| {
             let members = registry.instances(GROUPS_SERVICE).filter(|it| has_name(it));
             members.filter_map(|instance| endpoint(instance)?.ip).collect()
+        })
+    }
+
+    /// The stable address of a short name in the group with this ID.
+    pub(super) fn stable_address(&self, group: &str, name: &str) -> Option<Ipv4Addr> {
+        self.state.read(|registry| {
+            let metas = registry.instances(GROUPS_SERVICE).map(|it| &it.registration.meta);
+            let metas = metas.filter(|meta| meta.get(INSTANCE_GROUP).is_some_and(|it| it == group));
+            let lists = metas.filter_map(|meta| meta.get(INSTANCE_SHORT_NAMES));
+            host_api::stable_address(name, lists.flat_map(|list| list.split(',')))
         })
     }
 

@@ -170,3 +170,15 @@ async fn host_aliases_resolve_like_their_targets() {
     assert_eq!(world.resolve(without_group, "queue").await, PUBLIC);
     world.stop().await;
 }
+
+#[tokio::test]
+async fn other_members_get_the_stable_address_of_a_name_with_jobs() {
+    let world = World::start().await;
+    let names = |own: &str| json!({"group": SHOP, "own": [own], "has_stable_addresses": true});
+    let (web, db) = (world.job(3, "default", &names("web")), world.job(4, "default", &names("db")));
+    assert_eq!(world.resolve(web, "db").await, "NXDOMAIN");
+    world.member("127.0.0.4", "default", SHOP, "db").await;
+    assert_eq!(world.resolve(web, "db").await, "247.28.198.201");
+    assert_eq!(world.resolve(db, "db").await, "127.0.0.4");
+    world.stop().await;
+}

@@ -1,6 +1,7 @@
 //! Groups of apps, short names and host aliases, as hosts and discoverd see them. ADR 44 explains how they work.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 
 use kit_ids::GroupId;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,9 @@ pub const INSTANCE_GROUP: &str = "FLYNN_GROUP";
 /// Metadata of such an instance: its short names, separated by commas.
 pub const INSTANCE_SHORT_NAMES: &str = "FLYNN_SHORT_NAMES";
 
+/// The range of [`stable_address`]. It is reserved, and its addresses never leave a job's namespace.
+pub const STABLE_ADDRESSES: &str = "240.0.0.0/5";
+
 /// The length of the longest host name.
 const MAX_HOST: usize = 253;
 
@@ -37,6 +41,25 @@ pub struct JobNames {
     pub dotted: BTreeSet<String>,
     /// The host name or address of each host alias; `None` if its variable contains none.
     pub aliases: BTreeMap<String, Option<String>>,
+    /// Whether its host translates the [stable addresses](stable_address) of its group's names. Older daemons do not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_stable_addresses: bool,
+}
+
+/// The address that stands for a short name in the jobs of its group, whichever jobs have the name. It is a hash
+/// (FNV-1a), so nothing allocates or stores it, and it must never change. `None` if another of the group's `names` has
+/// the same one.
+pub fn stable_address<'a>(
+    name: &str,
+    names: impl IntoIterator<Item = &'a str>,
+) -> Option<Ipv4Addr> {
+    let hash = |name: &str| {
+        let step = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
+        let hash = name.bytes().fold(0x811c_9dc5, step);
+        0xf000_0000 | ((hash ^ (hash >> 27)) & 0x07ff_ffff)
+    };
+    let own = hash(name);
+    names.into_iter().all(|other| other == name || hash(other) != own).then(|| own.into())
 }
 
 impl Job {
@@ -58,7 +81,13 @@ impl Job {
             let host = self.config.env.get(variable).and_then(|value| host_in(value));
             Some((alias.to_owned(), host))
         });
-        let names = JobNames { group, own, dotted, aliases: aliases.collect() };
+        let names = JobNames {
+            group,
+            own,
+            dotted,
+            aliases: aliases.collect(),
+            has_stable_addresses: false,
+        };
         (self.is_of_user_partition() && names != JobNames::default()).then_some(names)
     }
 
@@ -104,6 +133,12 @@ mod tests {
         ] {
             assert_eq!(host_in(value).as_deref(), want, "{value}");
         }
+    }
+
+    #[test]
+    fn stable_addresses_never_change_and_are_not_shared() {
+        assert_eq!(stable_address("db", ["db", "web"]), "247.28.198.201".parse().ok());
+        assert_eq!(stable_address("n479", ["n479", "n6398"]), None);
     }
 
     #[test]

@@ -71,7 +71,7 @@ pub use file::{InvalidFile, JobFile};
 pub use floating_ip::{FloatingIp, FloatingIpSetting, FloatingIpStatus, HEALTH_CHECK_PATH};
 pub use groups::{
     GROUPS_SERVICE, INSTANCE_GROUP, INSTANCE_SHORT_NAMES, JobNames, META_DOTTED_NAMES, META_GROUP,
-    META_HOST_ALIAS_PREFIX, META_SHORT_NAMES, host_in,
+    META_HOST_ALIAS_PREFIX, META_SHORT_NAMES, STABLE_ADDRESSES, host_in, stable_address,
 };
 pub use health::{HostHealth, Space};
 pub use job::{

@@ -5,6 +5,7 @@
 
 mod encryption;
 mod settings;
+mod short_names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,6 +33,7 @@ use crate::link::{self, LinkError};
 use crate::nft::{Nft, NftError};
 use crate::overlay::Overlay;
 use crate::ruleset::{FloatingPorts, RemoteGroups};
+use crate::short_names::ShortNames;
 use crate::state_file::{NetworkState, StateFile};
 use crate::subnet::Subnet;
 use crate::sysctl::{self, Repairs, Scope};
@@ -60,6 +62,10 @@ pub struct Network {
     groups: parking_lot::Mutex<Groups>,
     /// The groups of jobs on other hosts.
     remote_groups: parking_lot::Mutex<RemoteGroups>,
+    /// It changes only while `state` is locked.
+    short_names: parking_lot::Mutex<ShortNames>,
+    /// The rules for short names that this daemon has loaded, by namespace.
+    loaded_names: parking_lot::Mutex<BTreeMap<PathBuf, String>>,
     /// The firewall's rules as the kernel showed them after they were loaded.
     loaded: parking_lot::Mutex<Option<String>>,
     /// Why the exceptions in iptables could not be added at the last attempt.
@@ -141,6 +147,8 @@ impl Network {
             outdated,
             groups,
             remote_groups,
+            short_names: Default::default(),
+            loaded_names: Default::default(),
             loaded,
             exceptions_error,
             repairs: Repairs::default(),
@@ -533,6 +541,9 @@ impl Network {
         let (loaded, inside) = tokio::join!(load, inside);
         loaded?;
         inside.map_err(io_error("enter the job's namespace"))??;
+        if let Some(rules) = self.name_rules(lease, network.gateway) {
+            self.load_names(network.netns.clone(), rules).await?;
+        }
         self.fast_path.add(std::slice::from_ref(lease)).await;
         let veth = network.veth.as_str();
         Ok(link::with_netlink(async |handle| link::bring_up(&handle, veth).await).await?)

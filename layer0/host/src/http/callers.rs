@@ -113,7 +113,10 @@ pub(super) async fn allowed(
             jobs.insert(ip);
         } else {
             teams.insert(ip, job.team().unwrap_or(DEFAULT_TEAM).to_owned());
-            names.extend(job.names().map(|names| (ip, names)));
+            if let Some(mut own) = job.names() {
+                own.has_stable_addresses = own.group.is_some() && !job.config.host_network;
+                names.insert(ip, own);
+            }
         }
     }
     Ok(Json(AllowedCallers { hosts, jobs, teams: Some(teams), names }))

@@ -246,7 +246,8 @@ async fn the_host_registers_a_member_under_its_short_names() {
     assert_eq!(owners[&JOB_IP.into()].app_group, APP_ID.parse().ok());
     let callers: host_api::AllowedCallers =
         host.client.http().get_json("/host/callers").await.unwrap();
-    assert_eq!(callers.names.get(&JOB_IP.into()), job.names().as_ref());
+    let names = host_api::JobNames { has_stable_addresses: true, ..job.names().unwrap() };
+    assert_eq!(callers.names.get(&JOB_IP.into()), Some(&names));
     host.client.refresh_owners(JOB_IP).await.unwrap();
     host.stop_with_jobs().await;
 }

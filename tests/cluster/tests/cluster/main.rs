@@ -10,6 +10,7 @@ mod builds;
 mod certificates;
 mod cluster_key;
 mod compose;
+mod compose_proxy;
 mod confinement;
 mod dashboard;
 mod database_backups;

@@ -177,6 +177,11 @@ pub(crate) fn set(scope: Scope, link: &str) -> io::Result<()> {
     Ok(())
 }
 
+/// Lets packets whose loopback addresses are translated use a link. Only for the inside of a job's namespace.
+pub(crate) fn route_loopback(link: &str) -> io::Result<()> {
+    write(&format!("net/ipv4/conf/{link}/route_localnet"), "1")
+}
+
 pub(crate) fn is_forwarding() -> io::Result<bool> {
     Ok(read(IP_FORWARD)? == "1")
 }

@@ -9,6 +9,7 @@ mod fastpath;
 mod floating_ip;
 mod life_cycle;
 mod reachability;
+mod short_names;
 mod sources;
 mod teams;
 mod wireguard;

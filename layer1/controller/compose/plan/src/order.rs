@@ -6,9 +6,6 @@ use compose_file::Condition as Written;
 
 use crate::{Condition, Context, Dependency, Desired, Service};
 
-/// Words in the names and images of proxies, which usually resolve their upstreams only when they start.
-const PROXY_WORDS: [&str; 5] = ["haproxy", "nginx", "openresty", "proxy", "varnish"];
-
 pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
     let services = &context.project.services;
     for (name, planned) in &mut desired.services {
@@ -45,23 +42,14 @@ pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
                     continue;
                 }
             };
-            // Every job has a new address, unlike most containers that Docker creates again.
-            let restart = written.restart || (!other.once && is_proxy(service));
-            let dependency = Dependency { condition, required: written.required, restart };
+            let dependency =
+                Dependency { condition, required: written.required, restart: written.restart };
             if let Some(planned) = desired.services.get_mut(name) {
                 planned.depends_on.insert(target.clone(), dependency);
             }
         }
     }
     desired.order = sort(context);
-}
-
-fn is_proxy(service: &compose_file::Service) -> bool {
-    let texts = [Some(&service.name), service.image.as_ref()].into_iter().flatten();
-    texts.map(|text| text.to_ascii_lowercase()).any(|text| {
-        text.split(|letter: char| !letter.is_ascii_alphanumeric())
-            .any(|word| PROXY_WORDS.contains(&word))
-    })
 }
 
 /// Sorts the services by their dependencies, and otherwise by name.

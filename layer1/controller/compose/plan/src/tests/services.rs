@@ -103,12 +103,7 @@ fn an_invalid_variable_name_is_refused_without_its_value() {
 }
 
 #[test]
-fn a_proxy_restarts_after_its_upstream() {
-    for (front, restarts) in
-        [("nginx:1.27", true), ("jc21/nginx-proxy-manager", true), ("app", false)]
-    {
-        let services = format!("{{a: {{image: '{front}', depends_on: [b]}}, b: {{image: b}}}}");
-        let plan = Case::new().accept(&services);
-        assert_eq!(plan.desired.services["a"].depends_on["b"].restart, restarts, "{front}");
-    }
+fn a_proxy_is_not_restarted_after_its_upstream() {
+    let plan = Case::new().accept("a: {image: nginx, depends_on: [b]}\nb: {image: b}");
+    assert!(!plan.desired.services["a"].depends_on["b"].restart);
 }
