@@ -84,6 +84,7 @@ fn service(addr: &str, check: Option<HealthCheck>) -> ServiceSpec {
         proto: "tcp".to_owned(),
         addr: addr.to_owned(),
         check,
+        waits_for_checks: false,
     }
 }
 

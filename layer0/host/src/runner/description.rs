@@ -217,7 +217,11 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
     let portless = Port { port: 0, proto: "tcp".to_owned(), service: job.config.service.clone() };
     let ip = made.ip.map(|ip| ip.to_string());
     let ip = ip.as_ref().or(env.get("EXTERNAL_IP"));
-    let services = services(&[job.config.ports.as_slice(), &[portless]].concat(), ip)?;
+    let mut services = services(&[job.config.ports.as_slice(), &[portless]].concat(), ip)?;
+    // The further ports of an app must not get traffic before it is ready.
+    if partition_of(job)? == Partition::User && services.iter().any(|it| it.check.is_some()) {
+        services.iter_mut().for_each(|it| it.waits_for_checks = it.check.is_none());
+    }
     let wire = &job.config;
     let limits = made.limits;
     let instance_meta = INSTANCE_META.iter().filter_map(|key| {
@@ -391,6 +395,7 @@ fn services(ports: &[Port], ip: Option<&String>) -> Result<Vec<ServiceSpec>, Inv
             proto: port.proto.clone(),
             addr: format!("{ip}:{}", port.port),
             check: service.check.as_ref().map(health_check).transpose()?,
+            waits_for_checks: false,
         });
     }
     Ok(services)

@@ -17,5 +17,6 @@ pub(super) fn register(job: &Job, ip: std::net::Ipv4Addr, spec: &mut JobSpec) {
         proto: "tcp".to_owned(),
         addr: format!("{ip}:0"),
         check: None,
+        waits_for_checks: false,
     });
 }

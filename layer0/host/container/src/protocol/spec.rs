@@ -302,6 +302,9 @@ pub struct ServiceSpec {
     /// Registered at once when `None`.
     #[serde(default)]
     pub check: Option<HealthCheck>,
+    /// Without a check of its own, it is registered only when the job's other services have passed theirs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub waits_for_checks: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

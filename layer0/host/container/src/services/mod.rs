@@ -84,12 +84,14 @@ impl Services {
         services
     }
 
-    /// Begins health checks after the program has started. Services without one are up at once.
+    /// Begins health checks after the program has started. Services without one are up at once, unless they wait
+    /// for the others.
     pub(crate) fn start(&mut self, now: Instant) {
         self.running = true;
         self.next_diagnosis = Some(now + DIAGNOSIS_INTERVAL);
         for (at, entry) in self.entries.iter_mut().enumerate() {
             match &entry.spec.check {
+                None if entry.spec.waits_for_checks => {}
                 None => entry.registration.want_up(now),
                 Some(check) => {
                     entry.checker = Some(Checker::new(at as u32, &entry.spec.addr, check, now));
@@ -157,6 +159,13 @@ impl Services {
         for entry in &mut self.entries {
             if self.suspended.is_none() {
                 entry.check(now, events);
+            }
+        }
+        let mut checked = self.entries.iter().filter(|entry| entry.spec.check.is_some());
+        let is_ready = self.running && checked.all(|entry| entry.registration.is_wanted());
+        for entry in &mut self.entries {
+            if is_ready && entry.spec.waits_for_checks {
+                entry.registration.want_up(now);
             }
             entry.registration.advance(&mut self.discoverd, now, events);
         }
@@ -244,5 +253,32 @@ impl Entry {
             addr: self.spec.addr.clone(),
             reason: reason.to_owned(),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::{CheckKind, HealthCheck};
+
+    #[test]
+    fn a_further_port_waits_for_the_check_of_the_first() {
+        let spec = |check: Option<HealthCheck>| ServiceSpec {
+            name: "app".to_owned(),
+            create: true,
+            proto: "tcp".to_owned(),
+            addr: "127.0.0.1:0".to_owned(),
+            waits_for_checks: check.is_none(),
+            check,
+        };
+        let specs = [spec(Some(HealthCheck::new(CheckKind::Command))), spec(None)];
+        let now = Instant::now();
+        let mut services = Services::new(&specs, &BTreeMap::new(), None, now);
+        services.start(now);
+        services.advance(now, &mut Vec::new());
+        assert!(!services.report()[1].up);
+        services.entries[0].registration.want_up(now);
+        services.advance(now, &mut Vec::new());
+        assert!(services.report()[1].up);
     }
 }
