@@ -28,6 +28,7 @@ use crate::store;
 use crate::store::apps::Changes;
 use crate::store::change::Change;
 use crate::store::compose::deleted::{Contents, Restoring, SavedApp, SavedDatabase};
+use crate::store::compose::sources;
 
 /// `GET /deleted-projects`
 pub(crate) async fn list(
@@ -61,7 +62,8 @@ pub(crate) async fn save(
         apps.insert(name.clone(), save_app(db, member).await?);
     }
     let definition = definition::new(controller, &group.name, settings, members);
-    let mut contents = Contents { definition, apps };
+    let source = sources::find(db, &group.id, sources::LATEST).await?;
+    let mut contents = Contents { definition, source, apps };
     let mut warnings = Vec::new();
     if let Some((_, earlier)) = earlier {
         keep_deleted(change, &mut contents, earlier).await?;
@@ -167,7 +169,8 @@ pub(crate) async fn restore(
     caller.require_team(&team, Role::Admin)?;
     audit::note("project", &name);
     store::routes::lock(&change).await?;
-    let Contents { definition: saved, apps } = store::compose::deleted::take(&change, &id).await?;
+    let Contents { definition: saved, source, apps } =
+        store::compose::deleted::take(&change, &id).await?;
     let (new, by) = (NewGroup { name, team }, (&caller, &author));
     let (group, members) =
         Box::pin(definition::create(&controller, &mut change, &caller, &new, &saved)).await?;
@@ -175,6 +178,9 @@ pub(crate) async fn restore(
     let how = Start { origin: "the deleted project".to_owned(), keeps_routes: true, warnings };
     let operation =
         Box::pin(definition::start(&controller, &mut change, by, &group, saved, how)).await?;
+    for number in [sources::LATEST, 1] {
+        sources::put(&change, (&group.id, number), &operation.id, source.as_ref()).await?;
+    }
     change.commit().await?;
     Ok(Json(operation))
 }

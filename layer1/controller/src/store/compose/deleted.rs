@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use controller_api::write_only::Values;
 use controller_api::{
-    App, DeletedComposeProject, NewSchedule, Release, Resource, Route, ScalingPolicy,
+    App, ComposeSource, DeletedComposeProject, NewSchedule, Release, Resource, Route, ScalingPolicy,
 };
 use kit_ids::{GroupId, OperationId, ReleaseId, VolumeId};
 use kit_pg::Row;
@@ -28,6 +28,8 @@ const RESTORABLE: &str = "group_id IS NULL AND kept_until > now()";
 #[serde(default)]
 pub(crate) struct Contents {
     pub(crate) definition: Definition,
+    /// The files of the latest `up`.
+    pub(crate) source: Option<ComposeSource>,
     /// The keys are the names of services.
     pub(crate) apps: BTreeMap<String, SavedApp>,
 }

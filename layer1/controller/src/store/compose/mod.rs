@@ -189,6 +189,12 @@ pub(crate) async fn put_service(
     .await
 }
 
+/// Forgets which resources these apps' services stand for. Their variables decide it again.
+pub(crate) async fn forget_databases(change: &Change<'_>, apps: &[AppId]) -> Result<()> {
+    let query = "UPDATE compose_services SET state = state - 'external_id' WHERE app_id = ANY($1::text[]::uuid[])";
+    uncached::execute(change.tx(), query, &[&rows::texts(apps)]).await
+}
+
 /// The retained revisions, the newest first.
 pub(crate) async fn revisions(db: &impl Db, group: &GroupId) -> Result<Vec<ComposeRevision>> {
     let query =

@@ -216,6 +216,10 @@ impl<'a> Switch<'a> {
             (_, true) => {}
         }
         Box::pin(self.switch_databases(change)).await?;
+        if self.new.iter().any(Option::is_some) {
+            let apps = Vec::from_iter(self.scope.apps.keys().cloned());
+            store::compose::forget_databases(change, &apps).await?;
+        }
         self.remove_volumes(change).await?;
         // The apps that become what they were in the backup. The others only follow the data.
         let mut restored = BTreeMap::new();

@@ -102,6 +102,7 @@ async fn a_project_returns_with_its_data_secrets_and_settings() {
     assert_eq!(steps(&restored)[0], "store: Restored the volume data");
     let web = world.current("web").await;
     assert_eq!(admin.template_variables("shop").await.unwrap(), secrets);
+    assert!(admin.compose_source("shop", None).await.unwrap().files.contains_key("template.toml"));
     assert_eq!((&web.env["KEY"], &web.artifacts), (&secrets["key"], &before.artifacts));
     assert!(web.env["BY_HAND"] == "1" && web.env["TOKEN"] != before.env["TOKEN"], "{:?}", web.env);
     assert_eq!(provider.connect(&web.env["DATABASE_URL"]).unwrap().data, b"orders");

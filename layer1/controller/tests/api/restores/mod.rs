@@ -406,6 +406,26 @@ async fn a_project_is_copied_replaced_and_restored_after_its_deletion() {
 }
 
 #[tokio::test]
+async fn a_project_keeps_the_managed_database_that_a_restore_gives_it() {
+    let world = World::start().await;
+    let _builder = FakeBuilder::start(&world).await;
+    let yaml = "services: {cache: {image: 'redis:7'}, web: {image: 'shop:1', environment: ['URL=redis://cache']}}";
+    let files = [("compose.yaml".to_owned(), ComposeFile::new(yaml))].into();
+    let managed = ["cache".to_owned()].into();
+    let up = ComposeRequest::up(ComposeSource { files, managed, ..ComposeSource::default() });
+    compose(&world, up.clone()).await;
+    world.back_up().await;
+    for only in [Vec::new(), vec!["redis".to_owned()]] {
+        let before = world.env("stack-web").await;
+        let request = RestoreRequest::new(RestoreKind::Project, "stack");
+        world.restore(&RestoreRequest { replace: true, only, ..request }).await;
+        let restored = world.env("stack-web").await;
+        compose(&world, up.clone()).await;
+        assert!(restored != before && restored == world.env("stack-web").await);
+    }
+}
+
+#[tokio::test]
 async fn an_app_is_restored_with_its_image_from_a_backup_of_1e8f4147() {
     let world = World::start().await;
     let builder = FakeBuilder::start(&world).await;
