@@ -160,8 +160,11 @@ fn expand_volume(item: Node, directory: &ProjectPath, report: &mut Report) -> Op
 
 /// Expands `[SOURCE:]TARGET[:OPTIONS]`.
 fn parse_volume(text: &str, item: &Node, report: &mut Report) -> Option<Node> {
-    // The colon after a single letter belongs to a Windows drive.
-    let has_drive = matches!(text.as_bytes(), [drive, b':', ..] if drive.is_ascii_alphabetic());
+    // A letter is a Windows drive in `C:\a` and `C:/a:/data`, and a volume in `d:/data:ro`.
+    let has_drive = text.split_once(':').is_some_and(|(name, rest)| {
+        matches!(name.as_bytes(), [drive] if drive.is_ascii_alphabetic())
+            && (rest.starts_with('\\') || rest.contains(":/"))
+    });
     let mut colons = usize::from(!has_drive);
     let is_separator = |c| {
         colons += usize::from(c == ':');

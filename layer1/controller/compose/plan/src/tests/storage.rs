@@ -46,6 +46,17 @@ fn missing_directories_and_anonymous_volumes_are_shared() {
 }
 
 #[test]
+fn a_letter_is_a_volume_unless_it_begins_a_windows_path() {
+    let project =
+        |mounts: &str| format!("a: {{image: a, volumes: [{mounts}]}}\n^volumes: {{d: {{}}}}");
+    let plan = Case::new().accept(&project("'d:/data', 'd:/copy:ro'"));
+    assert_eq!(mounts(&plan, "a"), "d:/copy:ro, d:/data");
+    for mount in ["'d:/files:/data'", "'D:\\files:/data:ro'"] {
+        Case::new().refuse(&project(mount), "the host path");
+    }
+}
+
+#[test]
 fn a_nested_directory_must_be_mounted_where_it_is_expected() {
     let inner = "b: {image: a, volumes: ['./d/logs:/logs']}";
     let alone = format!("a: {{image: a, volumes: ['./d:/d']}}\n{inner}");
