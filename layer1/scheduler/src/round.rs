@@ -241,7 +241,10 @@ impl<C: Cluster> Scheduler<C> {
                     known.is_some() && reported != Some(JobState::Stopping) && !restarts_on_host;
                 if completed {
                     view.reduce_count(key, &records::process_type(&active.job));
-                } else if was_wanted && records::is_formation_job(&active.job) {
+                }
+                // A deployment keeps the count after a failure, so that job needs its delay too.
+                let is_done = completed && active.exit_status == Some(0);
+                if !is_done && was_wanted && records::is_formation_job(&active.job) {
                     self.remember_to_retry(active, key, known.as_ref(), now);
                 }
                 view.recorded.remove(id);

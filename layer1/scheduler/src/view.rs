@@ -282,13 +282,16 @@ impl View {
         })
     }
 
-    /// Whether a job has exited by itself with status 0, and its process type does not replace such jobs.
+    /// Whether a job has exited by itself, and its process type's restart policy does not replace it.
     pub(crate) fn has_completed(&self, active: &ActiveJob, key: &FormationKey) -> bool {
         let release = self.formations.get(key).and_then(|formation| formation.release.as_ref());
-        active.exit_status == Some(0)
-            && !active.force_stop
+        let name = records::process_type(&active.job);
+        let is_evicted =
+            active.error.as_ref().is_some_and(|it| it.contains(host_api::HOST_OUT_OF_MEMORY));
+        !active.force_stop
+            && !is_evicted
             && records::is_formation_job(&active.job)
-            && release.is_some_and(|it| it.completes(records::process_type(&active.job).as_str()))
+            && release.is_some_and(|it| it.completes(name.as_str(), active.exit_status))
     }
 
     /// Follows the controller, which has reduced the count because a job has completed.

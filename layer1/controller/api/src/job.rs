@@ -97,7 +97,7 @@ pub struct Job {
     /// The exit status of its process.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub exit_status: Option<i32>,
-    /// In the scheduler's report: it has exited by itself with status 0, and its process type does not replace such jobs.
+    /// In the scheduler's report: it has exited by itself, and its process type's restart policy does not replace it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub completed: bool,
     /// Why it could not run, or why it waits.

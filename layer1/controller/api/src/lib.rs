@@ -25,7 +25,6 @@ mod build;
 mod build_deployment;
 mod client;
 mod cluster_key;
-mod completion;
 mod compose;
 mod compose_link;
 mod compose_source;
@@ -68,6 +67,7 @@ mod resource;
 pub mod resource_variables;
 mod restart;
 mod restart_after;
+mod restart_policy;
 mod restore;
 mod rollback;
 mod route_check;
@@ -228,6 +228,7 @@ pub use restart_after::{
     DEFAULT_RESTART_AFTER, MAX_RESTART_AFTER, META_RESTART_AFTER, UNHEALTHY_PREFIX,
     parse_restart_after,
 };
+pub use restart_policy::RestartPolicy;
 pub use restore::{
     DeletedSource, Restore, RestoreKind, RestoreRequest, RestoreSetting, StoredBackup,
 };

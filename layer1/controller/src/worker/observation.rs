@@ -83,8 +83,8 @@ pub(super) async fn draining(
 
 pub(super) fn observe(job: JobHistory, release: &Release, ages: &mut Ages) -> ObservedJob {
     // A job that has done its work has reduced the count.
-    let is_expected =
-        job.stop_requested || job.exit_status == Some(0) && release.completes(&job.process_type);
+    let is_expected = job.stop_requested
+        || job.exit_status == Some(0) && release.completes(&job.process_type, Some(0));
     let phase = match job.state {
         JobState::Pending | JobState::Blocked => JobPhase::Pending,
         JobState::Starting => JobPhase::Starting,

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use controller_api::{ExpandedFormation, Job, META_SYSTEM_APP};
+use controller_api::{ExpandedFormation, Job, META_SYSTEM_APP, RestartPolicy};
 use host_api::{ActiveJob, JobStatus};
 use kit_ids::JobId;
 use placement::Activity;
@@ -165,11 +165,22 @@ async fn scaling_up_does_not_wait_for_a_job_that_finishes_its_requests() {
 
 #[tokio::test]
 async fn only_a_job_that_exits_by_itself_completes() {
-    for (status, force_stop, completes) in [(0, false, true), (0, true, false), (1, false, false)] {
+    let on_failure: fn(&mut ExpandedFormation) = |formation| {
+        let release = formation.release.as_mut().expect("a release");
+        release.set_restart_policy("web", RestartPolicy::OnFailure);
+    };
+    let never: fn(&mut ExpandedFormation) = |formation| {
+        let release = formation.release.as_mut().expect("a release");
+        release.set_restart_policy("web", RestartPolicy::Never);
+    };
+    for (policy, status, force_stop, completes) in [
+        (on_failure, 0, false, true),
+        (on_failure, 1, false, false),
+        (never, 1, false, true),
+        (never, 0, true, false),
+    ] {
         let cluster = Simulated::new(&["a"], 1, 0);
-        cluster.world().edit_formation = |formation| {
-            formation.release.as_mut().expect("a release").set_completes("web", true);
-        };
+        cluster.world().edit_formation = policy;
         let mut scheduler = cluster.scheduler();
         cluster.run(&mut scheduler, 4).await;
         for active in running(&mut cluster.world()) {

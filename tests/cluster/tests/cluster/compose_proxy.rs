@@ -16,6 +16,7 @@ services:
   app:
     build: .
     command: [/usr/bin/test-apps, webapp]
+    restart: always
     environment: {PORT: 3000, VERSION: first}
   nginx:
     build: .

@@ -84,10 +84,18 @@ pub struct Process {
     pub stop_signal: Option<String>,
     pub stop_timeout_seconds: Option<u64>,
     pub health_check: Option<HealthCheck>,
-    /// Whether a job that exits with status 0 is not replaced. `None` for a service from before this field, which is
-    /// always restarted until its file states otherwise.
+    /// `None` for a service from before this field, which is always restarted until its file states otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub completes: Option<bool>,
+    pub restart: Option<Restart>,
+}
+
+/// The exits after which a job is replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Restart {
+    No,
+    OnFailure,
+    Always,
 }
 
 /// Fields that are `None` have the image's value, or else Docker's default.

@@ -132,7 +132,7 @@ fn release_lines(old: &Service, new: &Service) -> Vec<String> {
         ("stop_signal", was.stop_signal != is.stop_signal),
         ("stop_grace_period", was.stop_timeout_seconds != is.stop_timeout_seconds),
         ("healthcheck", was.health_check != is.health_check),
-        ("restart", was.completes != is.completes),
+        ("restart", was.restart != is.restart),
         ("tmpfs", old.temporary_mounts != new.temporary_mounts),
         ("host aliases", old.host_aliases != new.host_aliases),
     ];

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use compose_file::Condition as Written;
 
-use crate::{Condition, Context, Dependency, Desired, Service};
+use crate::{Condition, Context, Dependency, Desired, Restart, Service};
 
 pub(crate) fn assign(context: &Context<'_>, desired: &mut Desired) {
     let services = &context.project.services;
@@ -71,7 +71,7 @@ fn sort(context: &Context<'_>) -> Vec<String> {
     order
 }
 
-/// As in Docker, `restart` decides whether a job that exits with status 0 is replaced. An operation waits for that exit
+/// As in Docker, `restart` decides whether a job that exits is replaced. An operation waits for that exit
 /// only if the file states that it comes.
 fn set_lifecycle(context: &Context<'_>, service: &compose_file::Service, planned: &mut Service) {
     let place = context.findings.key(service, "restart");
@@ -80,19 +80,23 @@ fn set_lifecycle(context: &Context<'_>, service: &compose_file::Service, planned
         dependency.is_some_and(|it| it.condition == Written::CompletedSuccessfully)
     });
     let policy = service.restart_condition.as_deref().or(service.restart.as_deref());
-    let restarts_always = matches!(policy, Some("always" | "unless-stopped" | "any"));
-    let never_restarts = matches!(policy, Some("no" | "none"));
+    let restart = match policy {
+        Some("always" | "unless-stopped" | "any") => Restart::Always,
+        Some("no" | "none") | None => Restart::No,
+        Some(_) => Restart::OnFailure,
+    };
+    let restarts_always = restart == Restart::Always;
     // Earlier versions guessed from the name. Their services must neither run again nor restart for that alone.
     let earlier =
-        context.stored.services.get(&service.name).filter(|it| it.process.completes.is_none());
+        context.stored.services.get(&service.name).filter(|it| it.process.restart.is_none());
     let was_guessed = earlier.is_some_and(|it| it.once) && !restarts_always;
     let stated = context.extensions[service.name.as_str()].once;
     planned.once = planned.replicas > 0 && stated.unwrap_or(is_awaited || was_guessed);
     let keeps_earlier = earlier.is_some() && (planned.once || restarts_always || policy.is_none());
-    planned.process.completes = (!keeps_earlier).then_some(!restarts_always);
-    if planned.once && policy.is_some() && !never_restarts {
+    planned.process.restart = (!keeps_earlier).then_some(restart);
+    if planned.once && restart != Restart::No {
         place.note("it runs once and is not restarted; if it fails, deploy the project again");
-    } else if !planned.once && never_restarts {
-        place.note("it is restarted if it fails; to run it only once, add `x-flynn: {once: true}`");
+    } else if !planned.once && !keeps_earlier && policy.is_none() && !service.ports.is_empty() {
+        place.note("it stays stopped after a crash, as in Docker: add `restart: unless-stopped`");
     }
 }

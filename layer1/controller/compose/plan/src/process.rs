@@ -47,7 +47,7 @@ pub(crate) fn settings(context: &Context<'_>, service: &Service) -> Process {
         stop_signal: stated(&service.stop_signal),
         stop_timeout_seconds: service.stop_grace_period.map(seconds),
         health_check: service.healthcheck.as_ref().map(health_check),
-        completes: None,
+        restart: None,
     }
 }
 

@@ -1,6 +1,6 @@
-//! Reduces the count of a process type when the scheduler reports that one of its jobs has completed.
+//! Reduces the count of a process type when the scheduler reports that one of its jobs has exited for good.
 
-use controller_api::{Job, JobState, ProcessCounts, ScaleRequest};
+use controller_api::{Job, JobState, ProcessCounts, Release, ScaleRequest};
 use kit_ids::JobUuid;
 
 use crate::apps::formations::scaling::{self, Kind};
@@ -16,10 +16,15 @@ pub(super) async fn scale_down(change: &mut Change<'_>, job: &Job, uuid: &JobUui
     let known = optional(store::jobs::find(change.tx(), uuid.as_str()).await)?;
     let release = optional(store::releases::find(change.tx(), release_id.as_str()).await)?;
     let is_first = known.and_then(|known| known.state).is_some_and(JobState::is_active);
-    let Some(release) = release.filter(|it| is_first && it.completes(&job.process_type)) else {
+    let completes = |it: &Release| it.completes(&job.process_type, job.exit_status);
+    let Some(release) = release.filter(|it| is_first && completes(it)) else {
         return Ok(());
     };
     let deployment = store::deployments::in_progress(change, id, release_id).await?;
+    // A deployment retries a failed job, and then fails. With a smaller count it would succeed.
+    if deployment.is_some() && job.exit_status != Some(0) {
+        return Ok(());
+    }
     // Otherwise the count belongs to another release, whose jobs have yet to run.
     let wanted = deployment.as_ref().map_or(&app.release, |it| &it.new_release);
     if wanted.as_ref() != Some(release_id) {

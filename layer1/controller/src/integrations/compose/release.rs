@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use compose_plan::{Desired, HealthCheck, Process, Service, Value};
+use compose_plan::{Desired, HealthCheck, Process, Restart, Service, Value};
 use controller_api::{
-    Artifact, CommandCheck, ProcessType, Release, ReleaseFile, Role, RunSettings, Variable,
-    VolumeReq, files, host_aliases, references, with_defaults,
+    Artifact, CommandCheck, ProcessType, Release, ReleaseFile, RestartPolicy, Role, RunSettings,
+    Variable, VolumeReq, files, host_aliases, references, with_defaults,
 };
 use kit_ids::OperationId;
 
@@ -68,7 +68,12 @@ pub(super) fn pristine(service: &Service) -> Release {
     }
     process.stop_timeout = stop_timeout(service).unwrap_or_default().into();
     release.set_run_settings(PROCESS_TYPE, &run_settings(&service.process));
-    release.set_completes(PROCESS_TYPE, service.process.completes == Some(true));
+    let policy = match service.process.restart {
+        Some(Restart::No) => RestartPolicy::Never,
+        Some(Restart::OnFailure) => RestartPolicy::OnFailure,
+        Some(Restart::Always) | None => RestartPolicy::Always,
+    };
+    release.set_restart_policy(PROCESS_TYPE, policy);
     release.processes.insert(PROCESS_TYPE.to_owned(), process);
     release
 }

@@ -76,13 +76,19 @@ async fn a_template_does_not_take_over_another_project() {
 #[tokio::test]
 async fn a_completed_job_reduces_the_count_once_unless_its_service_restarts() {
     let world = World::start().await;
-    let yaml =
-        "services: {task: {image: 'shop:1', scale: 2}, web: {image: 'shop:1', restart: always}}";
+    let yaml = "
+services:
+  default: {image: 'shop:1', scale: 2}
+  done: {image: 'shop:1', scale: 2, restart: on-failure}
+  failed: {image: 'shop:1', restart: on-failure}
+  web: {image: 'shop:1', restart: always}";
     world.apply(&up(yaml)).await;
-    for app in ["shop-task", "shop-web"] {
+    for (app, status) in
+        [("shop-default", 1), ("shop-done", 0), ("shop-failed", 1), ("shop-web", 0)]
+    {
         let job = world.api().jobs(app).await.unwrap().remove(0);
         let state = Some(controller_api::JobState::Down);
-        let job = controller_api::Job { state, exit_status: Some(0), completed: true, ..job };
+        let job = controller_api::Job { state, exit_status: Some(status), completed: true, ..job };
         for _ in 0..2 {
             world
                 .put(&format!("/apps/{app}/jobs/x"), &serde_json::json!(job).to_string())
@@ -90,5 +96,5 @@ async fn a_completed_job_reduces_the_count_once_unless_its_service_restarts() {
                 .ok();
         }
     }
-    assert_eq!(Vec::from_iter(world.counts().await.into_values()), [1, 1]);
+    assert_eq!(Vec::from_iter(world.counts().await.into_values()), [1, 1, 1, 1]);
 }

@@ -1,6 +1,7 @@
 //! Names, order, services that run once, and limits.
 
 use super::{Case, assert_has};
+use crate::Restart;
 use crate::difference::join;
 use crate::{Condition, Limit, app_name};
 
@@ -52,16 +53,16 @@ fn services_follow_their_dependencies() {
 
 #[test]
 fn restart_decides_what_completes_and_names_decide_nothing() {
-    for (service, once, completes) in [
-        ("migrate: {image: a}", false, true),
-        ("worker: {image: a, restart: 'no', command: work}", false, true),
-        ("x: {image: a, restart: on-failure}", false, true),
-        ("x: {image: a, x-flynn: {once: true}}", true, true),
-        ("setup: {image: a, restart: always}", false, false),
-        ("x: {image: a, deploy: {restart_policy: {condition: any}}}", false, false),
+    for (service, once, restart) in [
+        ("migrate: {image: a}", false, Restart::No),
+        ("worker: {image: a, restart: 'no', command: work}", false, Restart::No),
+        ("x: {image: a, restart: on-failure}", false, Restart::OnFailure),
+        ("x: {image: a, x-flynn: {once: true}}", true, Restart::No),
+        ("setup: {image: a, restart: always}", false, Restart::Always),
+        ("x: {image: a, deploy: {restart_policy: {condition: any}}}", false, Restart::Always),
     ] {
         let (_, planned) = Case::new().accept(service).desired.services.pop_first().unwrap();
-        assert_eq!((planned.once, planned.process.completes), (once, Some(completes)), "{service}");
+        assert_eq!((planned.once, planned.process.restart), (once, Some(restart)), "{service}");
     }
 }
 
@@ -70,11 +71,11 @@ fn services_of_earlier_versions_keep_their_lifecycle() {
     let (mut case, services) = (Case::new(), "migrate: {image: a}\nweb: {image: a}");
     case.deploy(services);
     for (name, service) in &mut case.stored.services {
-        (service.once, service.process.completes) = (name == "migrate", None);
+        (service.once, service.process.restart) = (name == "migrate", None);
     }
     assert_eq!(case.accept(services).desired, case.stored);
     let plan = case.accept("web: {image: a, restart: on-failure}");
-    assert_eq!(plan.desired.services["web"].process.completes, Some(true));
+    assert_eq!(plan.desired.services["web"].process.restart, Some(Restart::OnFailure));
 }
 
 #[test]

@@ -1,0 +1,38 @@
+//! Whether a job that exits by itself is replaced. If it is not, its process type's count is reduced.
+//!
+//! The setting has its own key in the release's metadata, which older clients and controllers keep.
+
+use crate::Release;
+
+/// The exits after which a job is replaced. One that the platform stops or loses always is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestartPolicy {
+    Always,
+    OnFailure,
+    Never,
+}
+
+fn key(process_type: &str) -> String {
+    format!("restart-policy:{process_type}")
+}
+
+impl Release {
+    /// Whether a job of the process type that exits by itself with this status is not replaced.
+    pub fn completes(&self, process_type: &str, exit_status: Option<i32>) -> bool {
+        match self.meta.get(&key(process_type)).map(String::as_str) {
+            Some("no") => exit_status.is_some(),
+            Some("on-failure") => exit_status == Some(0),
+            Some(_) | None => false,
+        }
+    }
+
+    pub fn set_restart_policy(&mut self, process_type: &str, policy: RestartPolicy) {
+        let value = match policy {
+            RestartPolicy::Always => None,
+            RestartPolicy::OnFailure => Some("on-failure"),
+            RestartPolicy::Never => Some("no"),
+        };
+        self.meta.remove(&key(process_type));
+        self.meta.extend(value.map(|value| (key(process_type), value.to_owned())));
+    }
+}
