@@ -111,3 +111,23 @@ fn a_volume_at_a_directory_gets_copies_instead_of_the_images_files() {
     assert!(fs::read_to_string(volume.path().join("sites/own")).unwrap().contains("changed"));
     assert!(!volume.path().join("stock").exists());
 }
+
+#[test]
+fn a_volume_at_a_file_keeps_the_changes_to_it() {
+    let (first, path) = (Job::new(&["write", "/etc/app.json", "changed"]), "/etc/app.json");
+    let volume = tempfile::tempdir_in(first.dir.path().parent().unwrap()).unwrap();
+    let with_volume = |mut job: Job| {
+        mount(&mut job, path, true);
+        job.spec.files[0].is_copy = true;
+        let (source, target) = (volume.path().to_owned(), path.to_owned());
+        job.spec.volumes = vec![BindMount { source, target, writeable: true }];
+        job
+    };
+    assert_eq!(with_volume(first).run().exit.error, None);
+    assert!(with_volume(Job::new(&["cat", path])).run().text().contains("changed"));
+
+    fs::rename(volume.path().join("file"), volume.path().join("other")).unwrap();
+    std::os::unix::fs::symlink("other", volume.path().join("file")).unwrap();
+    let error = with_volume(Job::new(&["cat", path])).run().exit.error.unwrap();
+    assert!(error.contains("its volume has no regular file"), "{error}");
+}

@@ -1,17 +1,19 @@
 //! Mounts volumes, files and the job's configured mounts into its root.
 
 use std::ffi::CString;
+use std::fs::File;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
-use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _, chown};
 use std::path::Path;
 
 use rustix::fs::FileType;
 use rustix::mount::{MountFlags, MoveMountFlags, move_mount};
 
-use super::copies::volume_of;
+use super::copies::{SINGLE_FILE, holds, volume_of};
 use super::identity::Identity;
 use super::idmap::{IdMap, mapped_tree};
 use super::rootfs::{InRoot, Kind};
+use super::volume::path_of;
 use crate::error::{SetupError, Step};
 use crate::protocol::{BindMount, ConfigMount, FileMount, JobSpec};
 use crate::sys::{ATTR_NODEV, ATTR_NOSUID, ATTR_RDONLY, set_mount_attributes};
@@ -30,7 +32,8 @@ pub(crate) fn mount_volumes_and_files(
         spec.volumes.iter().any(|volume| Path::new(&volume.target) == Path::new(&file.bind.target))
     };
     let directories = spec.files.iter().filter(|file| file.is_directory && !is_volume(file));
-    let mut outer = Vec::from_iter(spec.volumes.iter().map(|volume| (volume, false)));
+    let volumes = spec.volumes.iter().filter(|it| !spec.files.iter().any(|file| holds(it, file)));
+    let mut outer = Vec::from_iter(volumes.map(|volume| (volume, false)));
     outer.extend(directories.map(|directory| (&directory.bind, true)));
     outer.sort_by_key(|(bind, _)| Path::new(&bind.target).components().count());
     // A directory is writable until it has its mount points.
@@ -48,7 +51,10 @@ pub(crate) fn mount_volumes_and_files(
         unfinished.push(tree);
     }
     let is_mounted = |file: &&FileMount| !file.is_directory && volume_of(spec, file).is_none();
-    spec.files.iter().filter(is_mounted).try_for_each(|file| file_mount(root, file, ids, user))?;
+    for file in spec.files.iter().filter(is_mounted) {
+        let volume = spec.volumes.iter().find(|volume| holds(volume, file));
+        file_mount(root, (file, volume), ids, user)?;
+    }
     // A directory may have hidden the working directory.
     if !spec.working_dir.is_empty() && spec.files.iter().any(|file| file.is_directory) {
         root.make_dir(&spec.working_dir)?;
@@ -71,10 +77,10 @@ pub(crate) fn bind_mount(
     attach(tree.as_fd(), place.as_fd()).step_with(|| format!("mounting {}", bind.target))
 }
 
-/// Attaches a configuration file. Its source has the ids that the job sees, because the mount is id-mapped.
+/// Attaches a configuration file, or its copy in the volume that holds it. Its source has the ids that the job sees, because the mount is id-mapped.
 fn file_mount(
     root: &InRoot<'_>,
-    file: &FileMount,
+    (file, volume): (&FileMount, Option<&BindMount>),
     ids: IdMap<'_>,
     user: &Identity,
 ) -> Result<(), SetupError> {
@@ -88,8 +94,24 @@ fn file_mount(
         let reason = "the path is a directory in the image or a volume: add the file's name to it";
         return Err(SetupError::because(step(), reason));
     }
-    let tree = mapped_tree(source, ids, attributes(*writeable), false)?;
+    let copy = volume.map(open_copy).transpose().step_with(step)?.flatten();
+    let writeable = volume.map_or(*writeable, |volume| volume.writeable);
+    let source = copy.as_ref().map_or_else(|| source.clone(), path_of);
+    let tree = mapped_tree(&source, ids, attributes(writeable), false)?;
     attach(tree.as_fd(), place.as_fd()).step_with(step)
+}
+
+/// None if the volume is read-only and no job has copied the file yet. Another job may mount the whole volume and put a
+/// link there, which must not be followed.
+fn open_copy(volume: &BindMount) -> std::io::Result<Option<File>> {
+    let (path, flags) =
+        (volume.source.join(SINGLE_FILE), libc::O_PATH | libc::O_NOFOLLOW | libc::O_NONBLOCK);
+    match File::options().read(true).custom_flags(flags).open(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound && !volume.writeable => Ok(None),
+        Err(error) => Err(error),
+        Ok(copy) if copy.metadata()?.is_file() => Ok(Some(copy)),
+        Ok(_) => Err(std::io::Error::other("its volume has no regular file")),
+    }
 }
 
 /// Attaches a mount of the job's configuration.

@@ -17,6 +17,8 @@ use super::volume::{is_absent, open_directory, path_of};
 use crate::protocol::{BindMount, FileMount, JobSpec};
 
 const RECORD: &str = ".flynn-files";
+/// The name of the copy in a volume that holds a single file.
+pub(super) const SINGLE_FILE: &str = "file";
 /// A file has this name until it is complete.
 const UNFINISHED: &str = ".flynn-unfinished";
 /// More than any copy or record has.
@@ -58,9 +60,18 @@ fn has_directory(spec: &JobSpec, volume: &BindMount) -> bool {
     spec.files.iter().any(|file| file.is_directory && is_at_volume(file))
 }
 
+/// Whether the volume holds only this file, which is mounted in its place.
+pub(super) fn holds(volume: &BindMount, file: &FileMount) -> bool {
+    file.is_copy && !file.is_directory && file.bind.target == volume.target
+}
+
 impl<'a> Copies<'a> {
-    /// None unless the job's files include a directory at the volume's path.
+    /// None unless the job's files include a directory or a copy at the volume's path.
     pub(crate) fn new(spec: &'a JobSpec, volume: &BindMount) -> Option<Self> {
+        if let Some(file) = spec.files.iter().find(|file| holds(volume, file)) {
+            let files = [(Path::new(SINGLE_FILE), file)].into();
+            return Some(Self { files, covered: Vec::new() });
+        }
         let inside = |bind: &'a BindMount| {
             let path = Path::new(&bind.target).strip_prefix(&volume.target).ok();
             path.filter(|path| !path.as_os_str().is_empty())

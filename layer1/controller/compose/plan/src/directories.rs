@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::storage::is_below;
 use crate::{Condition, Dependency, Desired, File, Service};
 
 /// By path in the directory.
@@ -26,7 +27,9 @@ pub(crate) fn deployed(stored: &Desired, volume: &str) -> Option<Deployed> {
             let found = found.get_or_insert_default();
             let has_copies = service.files.get(target).is_some_and(|it| it.is_directory);
             found.hides_image |= has_copies;
-            for (path, file) in &service.files {
+            let inner = Vec::from_iter(service.mounts.keys().filter(|it| is_below(it, target)));
+            let is_own = |path: &String| !inner.iter().any(|it| *it == path || is_below(path, it));
+            for (path, file) in service.files.iter().filter(|(path, _)| is_own(path)) {
                 // Up to 0.4.0, the files were writable mounts.
                 if let Some(name) = path.strip_prefix(&format!("{target}/"))
                     && if has_copies { file.is_copy } else { file.writable }
@@ -37,6 +40,12 @@ pub(crate) fn deployed(stored: &Desired, volume: &str) -> Option<Deployed> {
         }
     }
     found
+}
+
+/// What the project has deployed in the volume of a single file.
+pub(crate) fn deployed_file<'a>(stored: &'a Desired, volume: &str) -> Option<&'a File> {
+    let mut services = stored.services.values();
+    services.find_map(|it| it.files.get(*writable_targets(it, volume).first()?))
 }
 
 fn writable_targets<'a>(service: &'a Service, volume: &str) -> Vec<&'a String> {
@@ -61,8 +70,8 @@ pub(crate) fn order_readers(desired: &mut Desired) {
     let mut writers = BTreeMap::new();
     for (name, service) in desired.services.iter().filter(|(_, it)| it.replicas > 0) {
         for (target, mount) in service.mounts.iter().filter(|(_, it)| !it.read_only) {
-            let prefix = format!("{target}/");
-            if service.files.iter().any(|(path, file)| file.is_copy && path.starts_with(&prefix)) {
+            let is_inside = |path: &String| path == target || is_below(path, target);
+            if service.files.iter().any(|(path, file)| file.is_copy && is_inside(path)) {
                 writers.entry(mount.volume.clone()).or_insert((name.clone(), service.once));
             }
         }

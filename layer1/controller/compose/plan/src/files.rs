@@ -87,11 +87,12 @@ fn check(service: &Service, place: &Place<'_>) {
         return place.refuse(message, TOO_LARGE_HINT);
     }
     for path in files {
+        let is_copy = service.files[path].is_copy;
         let mut volumes = service.mounts.keys().chain(&service.temporary_mounts);
         if ["/etc/hosts", "/etc/resolv.conf"].contains(&path.as_str()) {
             place.refuse(format!("the platform writes {path}"), "remove the mount");
         } else if service.files.keys().any(|other| is_below(other, path))
-            || volumes.any(|other| other == path || is_below(other, path))
+            || volumes.any(|other| other == path && !is_copy || is_below(other, path))
         {
             let message = format!("{path} is mounted as a file and as a directory");
             place.refuse(message, "remove one of the mounts");

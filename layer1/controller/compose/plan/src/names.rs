@@ -67,6 +67,11 @@ pub(crate) fn directory_volume(path: &str) -> String {
     format!("{DIRECTORY}{}", volume_stem(path))
 }
 
+/// The name of the volume that holds a writable file of the project.
+pub(crate) fn file_volume(path: &str) -> String {
+    format!("file.{}", volume_stem(path))
+}
+
 pub(crate) fn named_volume(name: &str) -> String {
     let is_valid = name.starts_with(|c: char| c.is_ascii_alphanumeric())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.'))

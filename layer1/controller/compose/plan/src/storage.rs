@@ -81,7 +81,8 @@ pub(crate) fn assign_mounts(context: &Context<'_>, desired: &mut Desired) {
     let declared = collect(context, &desired.order);
     let mut contents = BTreeMap::new();
     let mut written = BTreeSet::new();
-    for (_, mount) in declared.values().flatten() {
+    let mut unshared = BTreeSet::new();
+    for (origin, mount) in declared.values().flatten() {
         if let MountSource::Bind(path) = &mount.source {
             if !contents.contains_key(path) {
                 let content = read_content(context.source, path);
@@ -91,8 +92,17 @@ pub(crate) fn assign_mounts(context: &Context<'_>, desired: &mut Desired) {
                 contents.insert(path, content);
             }
             written.extend((!mount.read_only).then_some(path));
+            // Up to 0.4.0, each job had its own copy of a single file. A volume would move its service to one host.
+            let stored = context.stored.services.get(*origin);
+            let file = stored.and_then(|it| it.files.get(&mount.target));
+            if file.is_some_and(|it| it.writable && !it.is_copy)
+                && matches!(contents[path], Ok(Content::File(_)))
+            {
+                unshared.insert(path);
+            }
         }
     }
+    written.retain(|path| !unshared.contains(path));
     for (name, planned) in &mut desired.services {
         let mounts = declared.get(name.as_str()).into_iter().flatten();
         for (origin, mount) in mounts {
@@ -128,8 +138,7 @@ pub(crate) fn assign_mounts(context: &Context<'_>, desired: &mut Desired) {
                     let (target, place) = (&target, &place);
                     let bind = Bind { context, path, target, read_only, is_written, place };
                     bind.check_nesting(&declared[name.as_str()], &written, &contents);
-                    let is_volume = bind.translate(&contents[path], planned);
-                    is_volume.then(|| names::directory_volume(path.as_str()))
+                    bind.translate(&contents[path], planned)
                 }
                 MountSource::Tmpfs { .. } => {
                     planned.temporary_mounts.insert(target.clone());
@@ -245,46 +254,57 @@ struct Bind<'a> {
 }
 
 impl Bind<'_> {
-    /// Adds the files, and returns whether the mount also needs a volume.
-    fn translate(&self, content: &Result<Content, String>, service: &mut Service) -> bool {
+    /// Adds the files, and returns the mount's volume if it needs one.
+    fn translate(
+        &self,
+        content: &Result<Content, String>,
+        service: &mut Service,
+    ) -> Option<String> {
         let Self { context, path, target, place, .. } = self;
+        let volume = names::file_volume(path.as_str());
+        let deployed = directories::deployed_file(context.stored, &volume);
+        let single = match content {
+            Ok(Content::File(file)) => Some(mounted(file)),
+            Ok(Content::Missing | Content::TooLarge) if self.is_written => deployed.cloned(),
+            Ok(Content::Missing | Content::TooLarge | Content::Directory(_)) | Err(_) => None,
+        };
+        if let Some(file) = single {
+            self.add_single_file(file, service);
+            return self.is_written.then_some(volume);
+        }
         let volume = names::directory_volume(path.as_str());
         let deployed = directories::deployed(context.stored, &volume).filter(|_| self.is_written);
         let local = match content {
             Err(error) => {
                 place.refuse(format!("cannot read {path}: {error}"), "copy it into the project");
-                return false;
+                return None;
             }
             Ok(Content::TooLarge) if deployed.is_none() => {
                 let message =
                     format!("{path} exceeds the limit of 200 files and 1 MiB, or is not readable");
                 place.refuse(message, TOO_LARGE_HINT);
-                return false;
+                return None;
             }
             Ok(Content::Missing) if is_file_name(path.as_str()) && is_file_name(target) => {
                 let hint = "create the file, or mount its directory if the app writes it";
                 place.refuse(format!("the file {path} does not exist"), hint);
-                return false;
+                return None;
             }
-            Ok(Content::File(file)) => {
-                self.add_single_file(file, service);
-                return false;
-            }
-            Ok(Content::Missing | Content::TooLarge) => None,
+            Ok(Content::Missing | Content::TooLarge | Content::File(_)) => None,
             Ok(Content::Directory(files)) => Some(directory_files(files)),
         };
         if !self.is_written
             && let Some(files) = local.as_ref().filter(|files| !files.is_empty())
         {
             self.add_directory(files, service);
-            return false;
+            return None;
         }
         if !self.read_only {
             self.add_volume_files(content, local, deployed, service);
         } else if !self.is_written {
             place.note(format!("{path} is empty or does not exist, so it becomes a volume"));
         }
-        true
+        Some(volume)
     }
 
     fn add_volume_files(
@@ -341,27 +361,24 @@ impl Bind<'_> {
         }
     }
 
-    /// Each job has its own copy of a single file.
-    fn add_single_file(&self, file: &compose_file::File, to: &mut Service) {
+    fn add_single_file(&self, file: File, to: &mut Service) {
         let Self { path, target, place, .. } = self;
-        if !self.context.admit(file.bytes.len()) {
+        if !self.context.admit(file.content.len()) {
             return;
         }
-        let is_binary = file.bytes.contains(&0);
-        let is_empty = file.bytes.is_empty() && base_name(path.as_str()) != "__init__.py";
-        if !self.read_only && (is_binary || is_empty) {
-            let kind = if is_binary { "binary" } else { "empty" };
-            let message =
-                format!("{path} looks like data ({kind} and writable), and changes would be lost");
-            return place
-                .refuse(message, "add :ro if the app only reads it, or mount its directory");
-        }
         if !self.read_only {
-            place.note(format!(
-                "changes that a job makes to {target} are not kept: for that, mount its directory"
-            ));
+            place.note(match self.is_written {
+                true => format!(
+                    "{path} is writable, so it is kept in a volume, on one host. Once a job has changed it, it is never \
+                     replaced. Add :ro if the app only reads it"
+                ),
+                false => format!(
+                    "changes that a job makes to {target} are not kept: for that, mount its directory"
+                ),
+            });
         }
-        to.files.insert((*target).to_owned(), File { writable: !self.read_only, ..mounted(file) });
+        let (writable, is_copy) = (!self.read_only, self.is_written);
+        to.files.insert((*target).to_owned(), File { writable, is_copy, ..file });
     }
 
     /// A directory below this one is a separate volume, so its files do not appear in this one.

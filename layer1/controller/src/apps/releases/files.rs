@@ -73,11 +73,14 @@ pub(super) fn check(release: &Release, current: &Release) -> Result<()> {
     files::all(release).and_then(|all| files::check(&all)).map_err(|error| invalid(&error))
 }
 
-/// Refuses a volume and a file at the same path, because a volume is a directory.
+/// Refuses a volume and a file at the same path, unless the volume is meant to hold that file.
 pub(super) fn check_volumes(release: &Release) -> Result<()> {
     let volumes = release.processes.values().flat_map(|process| &process.volumes);
     for volume in volumes.map(|volume| std::path::Path::new(&volume.path)) {
-        let is_file = |path: &&str| files::get(release, path).is_none_or(|it| !it.is_directory);
+        let is_file = |path: &&str| {
+            let is_held = |file: &ReleaseFile| file.is_copy && volume.as_os_str() == *path;
+            !files::get(release, path).is_some_and(|it| it.is_directory || is_held(&it))
+        };
         if let Some(file) =
             files::paths(release).filter(|file| volume.starts_with(file)).find(is_file)
         {

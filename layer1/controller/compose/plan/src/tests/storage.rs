@@ -77,10 +77,12 @@ fn existing_files_become_files_of_the_release() {
     let (a, b) = (&plan.desired.services["a"].files, &plan.desired.services["b"].files);
     assert_eq!(
         (join(a.keys()), mounts(&plan, "a")),
-        ("/a.conf, /conf, /conf/b".into(), "dir.conf:/conf".into())
+        (
+            "/a.conf, /conf, /conf/b".into(),
+            format!("{}:/a.conf, dir.conf:/conf", crate::names::file_volume("a.conf"))
+        )
     );
     assert!(a["/a.conf"].writable && !b["/a.conf"].writable && b["/a.conf"].content == b"a");
-    assert_has(&plan.notes, "changes that a job makes to /a.conf are not kept");
     let plan = case.accept("a: {image: a, volumes: ['./conf:/conf:ro']}");
     let files = &plan.desired.services["a"].files;
     assert!(
@@ -153,6 +155,42 @@ fn the_directories_of_0_4_0_keep_their_volumes_and_files() {
 }
 
 #[test]
+fn a_writable_file_is_kept_in_a_volume() {
+    let project =
+        "a: {image: a, volumes: ['./db:/db:ro']}\nb: {image: a, volumes: ['./db:/app/db']}";
+    for content in ["text", "", "\0"] {
+        let mut case = Case::new().file("db", content);
+        let plan = case.deploy(project);
+        assert_eq!([mounts(&plan, "a"), mounts(&plan, "b")], ["file.db:/db:ro", "file.db:/app/db"]);
+        assert!(plan.desired.services["b"].files["/app/db"].is_copy);
+        assert_eq!(plan.desired.order, ["b", "a"]);
+        case.files.files.clear();
+        assert_eq!(case.accept(project).desired, plan.desired);
+    }
+}
+
+#[test]
+fn a_writable_file_of_0_4_0_does_not_tie_its_service_to_a_host() {
+    let mut case = Case::new().file("conf", "c");
+    case.deploy("a: {image: a, volumes: ['./conf:/conf:ro']}");
+    let files = &mut case.stored.services.get_mut("a").unwrap().files;
+    files.get_mut("/conf").unwrap().writable = true;
+    let plan = case.accept("a: {image: a, volumes: ['./conf:/conf']}");
+    assert_eq!(mounts(&plan, "a"), "");
+    assert_has(&plan.notes, "changes that a job makes to /conf are not kept");
+}
+
+#[test]
+fn the_copies_of_an_inner_mount_let_no_local_data_into_the_outer_one() {
+    for inner in ["./conf:/data/conf", "./conf/a:/data/a"] {
+        let project = format!("a: {{image: a, volumes: ['./data:/data', '{inner}']}}");
+        let mut case = Case::new().file("conf/a", "a");
+        let plan = case.deploy(&project);
+        assert_eq!(case.file("data/users", "laptop").accept(&project).desired, plan.desired);
+    }
+}
+
+#[test]
 fn a_reader_of_a_writable_directory_starts_after_a_writer() {
     let case = Case::new().file("site/index", "i");
     let reader = "a: {image: a, volumes: ['./site:/site:ro']}";
@@ -174,8 +212,6 @@ fn mounts_that_would_lose_data_are_refused() {
     let mut case = Case::new().file("acme.json", "").file("db/main", "\0");
     case.files.too_large.insert("big".to_owned());
     for (mount, message) in [
-        ("./acme.json:/acme.json", "acme.json looks like data (empty"),
-        ("./db/main:/main", "db/main looks like data (binary"),
         ("./big:/big:ro", "exceeds the limit"),
         ("./big:/big", "exceeds the limit"),
         ("./nginx.conf:/etc/nginx.conf", "the file nginx.conf does not exist"),
