@@ -7,6 +7,8 @@
 //!
 //! Messages that the original client defines have no `error:` prefix, because scripts match them.
 
+pub(crate) mod requests;
+
 use kit_diagnostics::with_causes;
 use kit_http::{ClientError, ErrorCode};
 
@@ -57,6 +59,21 @@ impl Error {
     /// A message that is printed without a prefix.
     pub(crate) fn verbatim(message: impl Into<String>) -> Self {
         Self::Verbatim(message.into())
+    }
+
+    /// The cluster's version is too old for a feature.
+    pub(crate) fn unsupported(feature: &str) -> Self {
+        Self::msg(format!("this cluster's version does not support {feature}"))
+            .hint("update the cluster with `flynn-host update`")
+    }
+
+    /// The error of a request whose endpoint came with `feature`. A missing endpoint has no API error.
+    pub(crate) fn requiring(feature: &str, error: ClientError) -> Self {
+        match error.api() {
+            None if error.is_not_found() => Self::unsupported(feature),
+            _ if error.missing_kind().is_some() || is_unauthorized(&error) => error.into(),
+            _ => Self::from(error).plain(),
+        }
     }
 
     /// Adds a line with the next step for the user.

@@ -1,5 +1,7 @@
 //! Runs `git` to read and change remotes and configuration, never through a shell.
 
+pub(crate) mod setup;
+
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};

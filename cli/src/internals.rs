@@ -3,27 +3,27 @@
 //! The crate has no unit test program, because that would compile all of it a second time.
 
 pub mod account {
-    pub use crate::commands::account::parse_lifetime;
+    pub use crate::account::parse_lifetime;
 }
 
 pub mod account_link {
-    pub use crate::commands::account::link::{Link, format};
+    pub use crate::account::link::{Link, format};
 }
 
 pub mod archive {
-    pub use crate::commands::archive::{APP, Parts, RELEASE};
+    pub use crate::archive::{APP, Parts, RELEASE};
 }
 
 pub mod archive_lossless {
-    pub use crate::commands::archive::lossless::Lossless;
+    pub use crate::lossless::Lossless;
 }
 
 pub mod archive_routes {
-    pub use crate::commands::archive::routes::remove_shared_keys;
+    pub use crate::archive::routes::remove_shared_keys;
 }
 
 pub mod archive_store_jobs {
-    pub use crate::commands::archive::store_jobs::layer_name;
+    pub use crate::archive::store_jobs::layer_name;
 }
 
 pub mod arguments {
@@ -39,7 +39,8 @@ pub mod attached_output {
 }
 
 pub mod cluster_add {
-    pub use crate::commands::cluster::add::{Args, quoted};
+    pub use crate::commands::cluster::add::Args;
+    pub use crate::git::setup::quoted;
 }
 
 pub mod cluster_backup {
@@ -67,7 +68,7 @@ pub mod connection {
 }
 
 pub mod database_servers {
-    pub use crate::commands::database::servers::{find, text};
+    pub use crate::database::servers::{find, text};
 }
 
 pub mod deploy_command {
@@ -75,7 +76,7 @@ pub mod deploy_command {
 }
 
 pub mod env_listing {
-    pub use crate::commands::env::listing::line;
+    pub use crate::variables::line;
 }
 
 pub mod error {
@@ -115,23 +116,24 @@ pub mod key {
 }
 
 pub mod limit {
-    pub use crate::commands::limit::{defaults, row};
+    pub use crate::commands::limit::row;
+    pub use crate::limits::defaults;
 }
 
 pub mod limit_value {
-    pub use crate::commands::limit::value::parse;
+    pub use crate::limits::parse;
 }
 
 pub mod log_printed {
-    pub use crate::commands::log::printed::{MAX_STREAMS, PrintedLines, Time};
+    pub use crate::logs::printed::{MAX_STREAMS, PrintedLines, Time};
 }
 
 pub mod pg {
-    pub use crate::commands::pg::DATABASE_APP;
+    pub use crate::database::postgres::DATABASE_APP;
 }
 
 pub mod pg_names {
-    pub use crate::commands::pg::names::{additional, from_url, variables};
+    pub use crate::database::postgres::names::{additional, from_url, variables};
 }
 
 pub mod progress {
@@ -191,7 +193,7 @@ pub mod route_validity {
 }
 
 pub mod run {
-    pub use crate::commands::run::{Args, explain_process_type, listed, new_job};
+    pub use crate::job::run::{Args, explain_process_type, listed, new_job};
 }
 
 pub mod scale_progress {
@@ -219,5 +221,5 @@ pub mod time {
 }
 
 pub mod volume {
-    pub use crate::commands::volume::not_shared;
+    pub use crate::app::not_shared;
 }

@@ -6,11 +6,18 @@
 //! `login` also requests its token from GitHub Actions.
 #![forbid(unsafe_code)]
 
+mod account;
+mod app;
+mod archive;
 mod arguments;
 mod attached;
+mod browser;
 mod commands;
+mod compose;
 mod connection;
 mod context;
+mod database;
+mod deploy;
 mod environment;
 mod error;
 mod git;
@@ -18,10 +25,15 @@ mod heroku;
 mod image;
 #[doc(hidden)]
 pub mod internals;
+mod job;
+mod limits;
+mod logs;
+mod lossless;
 mod program;
 mod progress;
 mod prompt;
 mod rc;
+mod receiver;
 mod render;
 mod role;
 mod signals;
@@ -29,6 +41,8 @@ mod similar;
 mod target;
 mod text;
 mod time;
+mod variables;
+mod words;
 mod wrong_app;
 
 pub use attached::status_of_signal;

@@ -3,7 +3,7 @@
 use controller_api::{AppAccess, Role};
 use kit_terminal::Table;
 
-use super::account::{self, describe_grant, scope};
+use crate::account::{self, describe_grant, scope};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -8,6 +8,7 @@ use kit_terminal::{Table, printable_line};
 
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::render::ago;
 
@@ -123,7 +124,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 .update_alert_channel(app, &channel, AlertChannelUpdate { deployments })
                 .await;
             let channel = updated.map_err(|error| match error.api() {
-                None if error.is_not_found() => super::info::needs_update("alert update"),
+                None if error.is_not_found() => needs_update("alert update"),
                 Some(_) | None => failed(error),
             })?;
             if args.json {
@@ -148,9 +149,7 @@ fn explain(error: ClientError, prefix: &str) -> Error {
         Some(ErrorCode::ObjectNotFound) => {
             Error::msg("alert channel not found").hint(format!("`{prefix}` lists the channels"))
         }
-        _ if error.is_not_found() => Error::msg("this cluster does not support alerts")
-            .hint("update it with `flynn-host update`"),
-        Some(_) | None => Error::from(error).plain(),
+        _ => Error::requiring("alerts", error),
     }
 }
 

@@ -4,8 +4,8 @@ use controller_api::{AuditEntry, AuditFilter};
 use kit_terminal::Table;
 use serde_json::Value;
 
-use super::deploy::requested;
 use crate::context::Context;
+use crate::deploy::requested;
 use crate::error::{Error, Result};
 
 /// The most entries in one response.

@@ -9,7 +9,7 @@ use controller_api::{
 use kit_ids::OperationId;
 use kit_terminal::Table;
 
-use super::compose::project::normal_name;
+use crate::compose::normal_name;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -311,13 +311,8 @@ fn time(time: Timestamp) -> String {
     time.0.format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
-/// A missing endpoint has no API error.
 fn failed(error: ClientError) -> Error {
-    if error.is_not_found() && error.api().is_none() {
-        return Error::msg("this cluster's version cannot restore single apps")
-            .hint("run `flynn-host update`");
-    }
-    Error::from(error).plain()
+    Error::requiring("restoring single apps", error)
 }
 
 /// The controller does not say why, so that other teams learn nothing about the name.

@@ -1,19 +1,13 @@
 //! `flynn build`: lists, follows and cancels the builds that the cluster runs without a terminal.
 
-use std::time::Duration;
-
-use controller_api::{Build, BuildState, ClientError, DeployKey};
+use controller_api::{Build, DeployKey};
 use kit_terminal::Table;
-use tokio::time::Instant;
 
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::deploy::build::{failed, follow};
 use crate::error::{Error, Result};
 use crate::render::ago;
-
-/// How long an interrupted stream is resumed without success, and the pause between attempts.
-const RESUME_FOR: Duration = Duration::from_secs(120);
-const RESUME_PAUSE: Duration = Duration::from_secs(1);
 
 /// List, follow and cancel builds from git URLs, images and archives
 #[derive(Debug, clap::Parser)]
@@ -93,86 +87,12 @@ async fn clear_cache(
     json: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let cleared = match controller.clear_build_cache(app).await {
-        Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
-            let error = Error::msg("this cluster cannot clear build caches");
-            return Err(error.hint("update the cluster"));
-        }
-        result => result.map_err(failed)?,
-    };
+    let cleared = controller.clear_build_cache(app).await;
+    let cleared = cleared.map_err(|error| Error::requiring("clearing build caches", error))?;
     match cleared.existed {
         _ if json => context.json(&cleared),
         true => context.stderr(format!("Cleared the build cache of {app}.")),
         false => context.stderr(format!("{app} has no build cache.")),
-    }
-}
-
-/// The error of a request about builds or SSH keys. A missing endpoint has no kind of object.
-pub(super) fn failed(error: ClientError) -> Error {
-    match error.missing_kind() {
-        Some("build") => Error::msg("the app has no such build").hint("`flynn build` lists them"),
-        Some(_) => error.into(),
-        None if error.is_not_found() => {
-            Error::msg("this cluster supports neither builds from a URL nor SSH keys")
-                .hint("update the cluster")
-        }
-        None => Error::from(error).plain(),
-    }
-}
-
-/// Prints the build's output until it has finished. Fails unless it succeeded.
-pub(super) async fn follow(
-    controller: &Controller,
-    build: &Build,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let (mut position, mut deadline) = (0, Instant::now() + RESUME_FOR);
-    let finished = 'resume: loop {
-        match controller.follow_build(build.app.as_str(), &build.id, position).await {
-            Ok(mut stream) => {
-                let opened = Instant::now();
-                while let Some(Ok(output)) = stream.next_output().await {
-                    context.print_raw(&output.text)?;
-                    position = output.position;
-                    if let Some(finished) = output.build {
-                        break 'resume finished;
-                    }
-                }
-                if opened.elapsed() > RESUME_PAUSE {
-                    deadline = Instant::now() + RESUME_FOR;
-                } else if Instant::now() > deadline {
-                    return Err(Error::msg("the controller keeps closing the build's output")
-                        .hint("the build continues: `flynn build` shows its state"));
-                }
-            }
-            Err(error) if controller_api::Denial::from_error(&error).is_some() => {
-                return Err(failed(error));
-            }
-            Err(error) if Instant::now() > deadline => {
-                let hint =
-                    format!("the build continues: follow it with `flynn build {}`", build.number);
-                return Err(failed(error).hint(hint));
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(RESUME_PAUSE).await;
-    };
-    let Build { number, state, error, failure, .. } = finished;
-    match state {
-        BuildState::Succeeded => Ok(()),
-        BuildState::Failed => {
-            let error = Error::msg(format!("build {number} failed: {error}"));
-            match failure.filter(|failure| !failure.hint.is_empty()) {
-                Some(failure) => Err(error.hint(failure.hint)),
-                None => Err(error),
-            }
-        }
-        BuildState::Queued
-        | BuildState::Running
-        | BuildState::Canceled
-        | BuildState::Superseded => {
-            Err(Error::msg(format!("build {number} was not deployed: {error}")))
-        }
     }
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 use controller_api::{CommandCheck, HealthCheck, RunSettingsChange};
 use kit_terminal::Table;
 
-use super::deploy::requested;
-use super::process;
 use crate::context::Context;
+use crate::deploy::requested;
 use crate::error::Result;
 use crate::render::{go_duration, parse_seconds};
+use crate::words::parse_command;
 
 const HTTP_OPTIONS: [&str; 4] = ["host", "headers", "status", "text"];
 
@@ -164,11 +164,11 @@ async fn set_command(set: SetArgs, context: &mut Context<'_>) -> Result<()> {
             format!("restarted after {}", go_duration(time))
         });
         let state = format!("unhealthy jobs of {} are {when}", set.process_type);
-        return process::deploy(&set.process_type, &change, &state, context).await;
+        return requested::change_run_settings(&set.process_type, &change, &state, context).await;
     }
     let check = CommandCheck {
         disable: set.no_image,
-        command: set.command.as_deref().map(process::parse_command).unwrap_or_default(),
+        command: set.command.as_deref().map(parse_command).unwrap_or_default(),
         interval: set.interval.unwrap_or_default().into(),
         timeout: set.timeout.unwrap_or_default().into(),
         start_period: set.start_period.unwrap_or_default().into(),
@@ -182,7 +182,7 @@ async fn set_command(set: SetArgs, context: &mut Context<'_>) -> Result<()> {
     };
     let state = state + &describe_restart(set.restart_after);
     change.set.check = Some(check);
-    process::deploy(&name, &change, &state, context).await
+    requested::change_run_settings(&name, &change, &state, context).await
 }
 
 /// `None` if the check is disabled.

@@ -16,6 +16,7 @@ use kit_terminal::Table;
 
 use crate::context::Context;
 use crate::error::Result;
+use crate::git::setup::unconfigure_git;
 use crate::rc::Cluster;
 
 /// Manage clusters
@@ -175,25 +176,6 @@ fn remove(name: &str, context: &mut Context<'_>) -> Result<()> {
     } else {
         context.stderr(format!("Cluster {name:?} removed."))
     }
-}
-
-/// Removes the git configuration that `cluster add` wrote, if any.
-fn unconfigure_git(cluster: &Cluster, context: &Context<'_>) {
-    if cluster.git_url.is_empty() {
-        return;
-    }
-    let git = context.environment.git();
-    git.drop_global_section(&format!("http.{}", cluster.git_url));
-    git.drop_global_section(&format!("credential.{}", cluster.git_url));
-    if let Some(path) = context.environment.ca_path(&cluster.name) {
-        let _ = std::fs::remove_file(&path);
-        let _ = std::fs::remove_dir_all(ca_directory(&path));
-    }
-}
-
-/// The directory for git's `sslCAPath`, which holds only a copy of the certificate at `path`.
-fn ca_directory(path: &std::path::Path) -> std::path::PathBuf {
-    path.with_extension("d")
 }
 
 fn show_default(json: bool, context: &mut Context<'_>) -> Result<()> {

@@ -1,26 +1,26 @@
 //! `flynn compose`: runs a compose project as a group of apps.
 
-pub(super) mod apply;
 mod config;
+mod export;
 pub(crate) mod git;
 mod jobs;
-pub(super) mod project;
+mod project;
 mod restore;
 mod source;
 mod status;
 
 use clap::Subcommand;
 use controller_api::{
-    ClientError, ComposeAction, ComposeDomain, ComposeGoal, ComposeRequest, ComposeSelection,
-    ComposeSource,
+    ComposeAction, ComposeDomain, ComposeGoal, ComposeRequest, ComposeSelection, ComposeSource,
 };
 
-use self::apply::{Change, ConsentArgs, Deletion, RunArgs};
 use self::project::{FileArgs, Location};
-use super::{export, log};
-use crate::connection::Controller;
+
+use crate::compose::apply::{Change, ConsentArgs, Deletion, RunArgs};
+use crate::compose::{PlacementArgs, UpdateArgs};
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::logs::merged;
 
 /// Deploy and manage a compose project
 ///
@@ -87,7 +87,7 @@ enum Action {
         #[arg(value_name = "service")]
         services: Vec<String>,
         #[command(flatten)]
-        options: log::merged::Args,
+        options: merged::Args,
     },
     /// Run a one-off job of a service, also before the first `up`
     #[command(override_usage = "flynn compose run [options] <service> [<command> [<argument>...]]")]
@@ -131,7 +131,7 @@ enum Action {
     /// Restore a deleted project with its volumes, databases and secrets
     Restore(restore::Args),
     /// Export the project with its images, settings, databases and volumes, for flynn import
-    Export(export::project::Args),
+    Export(export::Args),
     /// Return to an earlier revision; data is not rolled back
     Rollback {
         /// Its number (default: the previous one, or the current one after a failed operation)
@@ -203,53 +203,6 @@ struct SourceArgs {
     /// app's default domain is used
     #[arg(long = "domain", value_name = "service[:port][=domain]", value_parser = parse_domain)]
     domains: Vec<ComposeDomain>,
-}
-
-/// The options that projects and templates share.
-#[derive(Debug, clap::Args)]
-pub(super) struct PlacementArgs {
-    /// The team that owns a new project (default: the only team of which you are an admin)
-    #[arg(long, value_name = "team")]
-    team: Option<String>,
-    /// Replace this database service with a managed database
-    #[arg(long, value_name = "service", value_delimiter = ',')]
-    managed: Vec<String>,
-}
-
-#[derive(Debug, Default, clap::Args)]
-pub(super) struct UpdateArgs {
-    /// Pull and build all images again
-    #[arg(long, value_name = "policy", num_args = 0..=1, default_missing_value = "always", value_parser = ["always", "missing"])]
-    pull: Option<String>,
-    /// Delete the services that have left the project and have no data
-    #[arg(long)]
-    remove_orphans: bool,
-    /// With --remove-orphans, also delete those that have volumes or databases
-    #[arg(long, requires = "remove_orphans")]
-    volumes: bool,
-    #[command(flatten)]
-    pub(super) consent: ConsentArgs,
-}
-
-impl UpdateArgs {
-    pub(super) fn deletion(&self) -> Deletion {
-        match (self.remove_orphans, self.volumes) {
-            (false, _) => Deletion::Nothing,
-            (true, false) => Deletion::WithoutData,
-            (true, true) => Deletion::All,
-        }
-    }
-
-    pub(super) fn pulls(&self) -> bool {
-        self.pull.as_deref() == Some("always")
-    }
-}
-
-impl PlacementArgs {
-    pub(super) fn into_source(self) -> ComposeSource {
-        let (team, managed) = (self.team.unwrap_or_default(), self.managed.into_iter().collect());
-        ComposeSource { team, managed, ..ComposeSource::default() }
-    }
 }
 
 impl SourceArgs {
@@ -350,45 +303,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::List { deleted: false, format } => status::projects(&format, context).await,
         Action::List { deleted: true, format } => restore::list(format.json, context).await,
         Action::Restore(args) => restore::run(current, &args, context).await,
-        Action::Export(args) => Box::pin(export::project::run(&current()?, args, context)).await,
-    }
-}
-
-/// The error of a request about projects or templates. A missing endpoint has no kind of object.
-pub(super) fn failed(error: ClientError) -> Error {
-    match error.missing_kind() {
-        Some(_) => error.into(),
-        None if error.is_not_found() => {
-            Error::msg("this cluster supports neither compose projects nor templates")
-                .hint("update the cluster")
-        }
-        None => Error::from(error).plain(),
-    }
-}
-
-/// For `map_err` on a request to an endpoint that older controllers lack.
-pub(super) fn too_old_to(action: &str) -> impl FnOnce(ClientError) -> Error {
-    move |error| match error.missing_kind() {
-        None if error.is_not_found() => {
-            Error::msg(format!("this cluster's version cannot {action}")).hint("update the cluster")
-        }
-        Some(_) | None => failed(error),
-    }
-}
-
-/// The response about one project. It tells a missing project from a controller without the endpoint.
-pub(super) async fn found<T>(
-    controller: &Controller,
-    name: &str,
-    response: Result<T, ClientError>,
-) -> Result<T> {
-    match response {
-        Err(ClientError::NotFound { .. }) => {
-            controller.templates().await.map_err(failed)?;
-            Err(Error::msg(format!("project {name:?} not found"))
-                .hint("`flynn compose list` shows the projects; select one with -p <project>"))
-        }
-        response => response.map_err(failed),
+        Action::Export(args) => Box::pin(export::run(&current()?, args, context)).await,
     }
 }
 

@@ -8,9 +8,9 @@ use controller_api::{CopyDirection, NewCopy};
 use kit_archive::root_name;
 use kit_http::Upgraded;
 
-use super::exec::explain;
 use crate::attached::{self, Source};
 use crate::context::Context;
+use crate::error::requests::job_failed;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 
@@ -54,7 +54,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let local = context.environment.directory.join(local);
     let (controller, app) = context.controller_and_app()?;
     let copy = NewCopy { direction, path: path.to_owned() };
-    let connect = async { controller.copy_files(&app, job, &copy).await.map_err(explain) };
+    let connect = async { controller.copy_files(&app, job, &copy).await.map_err(job_failed) };
     let progress = Progress::new(args.quiet);
     let copied = match direction {
         CopyDirection::Download => download(connect, path.into(), local, &progress, context).await,

@@ -2,8 +2,8 @@
 
 use controller_api::App;
 
-use super::account;
-use crate::connection::{Controller, connect};
+use crate::app::{self, check_name, checked_team};
+use crate::connection::connect;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let team = checked_team(&controller, args.team).await?;
     if args.private {
-        super::group::check_support(&controller, "create --private").await?;
+        app::require_groups(&controller, "create --private").await?;
     }
     let app = App { team, private: args.private, ..App::named(&name) };
     let app = controller.create_app(&app).await.map_err(|error| {
@@ -57,23 +57,4 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         git.set_remote(&args.remote, &format!("{}/{}.git", cluster.git_url, app.name))?;
     }
     context.stderr(format!("Created {}", app.name))
-}
-
-/// The value of `--team`, or an empty one for the controller's choice. An older controller would ignore it.
-pub(super) async fn checked_team(controller: &Controller, team: Option<String>) -> Result<String> {
-    let Some(team) = team else { return Ok(String::new()) };
-    let found = controller.team(&team).await.map_err(Error::from);
-    Ok(account::explain(found, controller, "create --team").await?.name)
-}
-
-/// Explains an invalid name and suggests a valid one. The controller's message only quotes a regular expression.
-pub(super) fn check_name(name: &str) -> Result<()> {
-    let valid = controller_api::valid_app_name(name);
-    if valid == name && !name.is_empty() {
-        return Ok(());
-    }
-    let error = Error::msg(format!(
-        "invalid app name {name:?}: expected lowercase letters and digits, with single dashes between them"
-    ));
-    Err(if valid.is_empty() { error } else { error.hint(format!("use {valid}")) })
 }

@@ -1,15 +1,15 @@
 //! `flynn cron`: manages an app's schedules, and shows their runs.
 
 mod list;
-mod wait;
 
-use controller_api::{ClientError, Concurrency, NewSchedule, Schedule, short_id};
+use controller_api::{Concurrency, NewSchedule, Schedule, short_id};
 
-pub(super) use self::list::time;
-pub(super) use self::wait::wait_for;
-use super::limit;
+use crate::account::time;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::wait::{failed, parse_time_limit, wait_for};
+use crate::words::needs_shell;
+use crate::{app, limits};
 
 /// Run commands on a schedule
 #[derive(Debug, clap::Parser)]
@@ -123,29 +123,15 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let changed = changed.map_err(failed)?;
     if verb == "Added" {
-        super::volume::warn_if_not_shared(&controller, &app, "the schedule", context).await?;
+        app::warn_if_not_shared(&controller, &app, "the schedule", context).await?;
     }
     if args.json {
         return context.json(&changed);
     }
     let Schedule { id, next_run_at, .. } = changed;
     let next = next_run_at.filter(|_| verb != "Removed");
-    let next = next.map(|at| format!(" Its next run is at {}.", list::time(at)));
+    let next = next.map(|at| format!(" Its next run is at {}.", time(at)));
     context.stderr(format!("{verb} schedule {}.{}", short_id(&id), next.unwrap_or_default()))
-}
-
-/// The error of a request about schedules or runs. A missing endpoint has no kind of object.
-pub(super) fn failed(error: ClientError) -> Error {
-    match error.missing_kind() {
-        Some("schedule") => Error::from(error).hint("use an ID that `flynn cron` lists"),
-        Some("run") => Error::from(error).hint("use an ID that `flynn cron history` lists"),
-        Some(_) => error.into(),
-        None if error.is_not_found() => {
-            Error::msg("this cluster does not support schedules, time limits and retries")
-                .hint("update the cluster")
-        }
-        None => Error::from(error).plain(),
-    }
 }
 
 fn read(add: Add, context: &mut Context<'_>) -> Result<NewSchedule> {
@@ -156,7 +142,7 @@ fn read(add: Add, context: &mut Context<'_>) -> Result<NewSchedule> {
         );
     }
     let mut resources = controller_api::Resources::default();
-    limit::apply(&limit::read(&add.limits, context)?, &mut resources);
+    limits::apply(&limits::read(&add.limits, context)?, &mut resources);
     Ok(NewSchedule {
         schedule: add.expression,
         command: command_line(&add.command),
@@ -174,15 +160,9 @@ fn command_line(words: &[String]) -> String {
     if let [line] = words {
         return line.clone();
     }
-    let quote = |word: &String| match word.is_empty() || super::run::needs_shell(word) {
+    let quote = |word: &String| match word.is_empty() || needs_shell(word) {
         true => format!("'{}'", word.replace('\'', r"'\''")),
         false => word.clone(),
     };
     words.iter().map(quote).collect::<Vec<_>>().join(" ")
-}
-
-/// The seconds in a duration such as `90`, `15m`, `2h30m` or `7d`.
-pub(super) fn parse_time_limit(text: &str) -> Result<u32, String> {
-    controller_api::parse_duration(text)
-        .ok_or_else(|| "expected a duration such as 90s, 15m or 2h".to_owned())
 }

@@ -3,11 +3,11 @@
 use controller_api::REASON_ADMIN_EXISTS;
 use kit_http::ApiError;
 
-use super::account::time;
-use super::info::needs_update;
-use super::open::print_and_open;
+use crate::account::time;
+use crate::browser::print_and_open;
 use crate::connection::is_missing;
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 /// Open the cluster's dashboard in a browser

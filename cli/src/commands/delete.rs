@@ -5,7 +5,7 @@ use std::time::Duration;
 use controller_api::{AppDeletion, AppDeletionEvent, AppInfo, EventFilter, EventType};
 use tokio::time::Instant;
 
-use super::info::{self, describe_resource, describe_volume};
+use crate::app::{self, describe_resource, describe_volume};
 use crate::connection::{Controller, Events, connect, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -41,7 +41,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    if let Some(info) = info::fetch(&controller, &app).await? {
+    if let Some(info) = app::summary(&controller, &app).await? {
         // Older clusters have no previews.
         let previews = optional(controller.previews(&app).await)?.unwrap_or_default();
         let previews: Vec<_> = previews.into_iter().filter_map(|preview| preview.app).collect();

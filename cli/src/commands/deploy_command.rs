@@ -1,23 +1,21 @@
 //! `flynn deploy`: uploads a container image and deploys it, or has the cluster build and deploy a source.
 
-use bytes::Bytes;
 use controller_api::{
-    App, AppSetup, Artifact, Build, BuildResult, GitLocation, MAX_BUILD_ARCHIVE, META_IMAGE_SOURCE,
-    NewBuild, NewBuildDeployment, Role,
+    AppSetup, Artifact, BuildResult, GitLocation, MAX_BUILD_ARCHIVE, META_IMAGE_SOURCE, NewBuild,
+    NewBuildDeployment, Role,
 };
-use futures_util::{StreamExt as _, stream};
 use kit_oci::Platform;
-use kit_units::format_size;
-pub(super) use registry_api::entrypoint;
-use registry_api::{META_DIGEST, META_IMAGE, META_SERVER};
+use registry_api::{META_DIGEST, META_IMAGE, META_SERVER, entrypoint};
 
-use super::{build, deploy, run};
-use crate::connection::{Controller, optional};
+use crate::connection::optional;
 use crate::context::Context;
+use crate::deploy::build::{self, follow_queued, push};
+use crate::deploy::{self, kept, requested};
 use crate::error::{Error, Result};
-use crate::image::{Image, Registry, cluster_platform};
-use crate::rc::Cluster;
+use crate::image::{Image, cluster_platform};
 use crate::role;
+use crate::variables::{self, key_value};
+use crate::words::{needs_shell, parse_entrypoint};
 
 /// Deploy a container image from a registry, from local Docker or Podman, or from a file, or have
 /// the cluster build a git repository or an archive
@@ -92,7 +90,7 @@ async fn queue_build(args: Args, context: &mut Context<'_>) -> Result<()> {
     let mut setup =
         AppSetup { directory: args.directory, databases: args.databases, ..AppSetup::default() };
     if let Some(file) = &args.env_file {
-        setup.env.extend(super::env::read(file, context)?);
+        setup.env.extend(variables::read(file, context)?);
     }
     let mut new = NewBuild { git: None, image: args.pull, port: args.port };
     if let Some(url) = args.git {
@@ -136,28 +134,10 @@ fn read_archive(file: &str, context: &Context<'_>) -> Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Prints the output of a new build, or with `detach` only its number.
-pub(super) async fn follow_queued(
-    controller: &Controller,
-    queued: &Build,
-    detach: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let number = queued.number;
-    if detach {
-        return context.stdout(number);
-    }
-    context.stderr(format!(
-        "Queued build {number}. It continues without this terminal; to stop it, run `flynn build cancel {number}`."
-    ))?;
-    build::follow(controller, queued, context).await
-}
-
 async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Result<()> {
     let processes: Vec<_> =
         args.processes.iter().map(|text| process(text)).collect::<Result<_, _>>()?;
-    let entrypoint =
-        args.entrypoint.as_deref().map(super::process::parse_entrypoint).transpose()?;
+    let entrypoint = args.entrypoint.as_deref().map(parse_entrypoint).transpose()?;
     let platform = args.platform.as_deref().map(platform).transpose()?;
     let target = context.target()?;
     let (cluster, name) = (target.cluster, target.app?);
@@ -194,11 +174,11 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
     }
     let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
     let send = || controller.deploy_build(&name, &request);
-    let started = deploy::requested::send(&controller, &name, context, send).await?;
+    let started = requested::send(&controller, &name, context, send).await?;
     if let Some(note) = started.server_note.as_ref().filter(|_| !args.no_web) {
         context.stderr(note)?;
     }
-    deploy::kept::finish_build(&controller, &name, &started, context).await?;
+    kept::finish_build(&controller, &name, &started, context).await?;
     let id = started.release.id.map(|id| id.to_string()).unwrap_or_default();
     context.stderr(format!("Created release {id} with {digest}."))?;
     started.volumes_note.map_or(Ok(()), |text| context.stderr(text))
@@ -218,45 +198,19 @@ impl Args {
     }
 }
 
-/// Uploads the parts of the image that the cluster does not have.
-pub(super) async fn push(
-    cluster: &Cluster,
-    controller: &Controller,
-    app: &App,
-    image: &mut Image,
-    context: &mut Context<'_>,
-) -> Result<Artifact> {
-    // A push into the app's own repository would deploy at once.
-    let registry = Registry::of_cluster(cluster, format!("{}/deploy", app.name))?;
-    let layers = image.manifest.layers.clone();
-    for (at, layer) in layers.iter().enumerate() {
-        if registry.has(&layer.digest).await? {
-            continue;
-        }
-        let size = format_size(i64::try_from(layer.size).unwrap_or(i64::MAX));
-        context.stderr(format!("Uploading layer {} of {} ({size})", at + 1, layers.len()))?;
-        registry.push_layer(image, at).await?;
-    }
-    let config = Bytes::from(image.config_document.clone());
-    let config = stream::once(async { Ok(config) }).boxed();
-    registry.push_blob(&image.manifest.config.digest, config).await?;
-    let id = registry.push_manifest(image).await?;
-    Ok(controller.artifact_as(id.as_str()).await?)
-}
-
 /// Parses `TYPE=COMMAND`. A command with shell syntax is run through a shell.
 pub fn process(text: &str) -> Result<(String, Vec<String>)> {
     let invalid = || {
         Error::msg(format!("invalid process type {text:?}: expected TYPE=COMMAND"))
             .hint("for example --process \"worker=bin/work --all\"")
     };
-    let (name, command) = super::key_value(text).ok_or_else(invalid)?;
+    let (name, command) = key_value(text).ok_or_else(invalid)?;
     let is_name = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || !name.chars().all(is_name) || command.trim().is_empty() {
         return Err(invalid());
     }
     let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-    if words.iter().any(|word| run::needs_shell(word)) {
+    if words.iter().any(|word| needs_shell(word)) {
         return Ok((name, ["/bin/sh", "-c", &command].map(str::to_owned).into()));
     }
     Ok((name, words))

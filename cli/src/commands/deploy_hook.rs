@@ -76,9 +76,5 @@ fn show(hook: &DeployHook, app: &str, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn failed(error: ClientError) -> Error {
-    match error.api() {
-        _ if error.missing_kind().is_some() => Error::from(error),
-        None if error.is_not_found() => super::info::needs_update("deploy-hook"),
-        Some(_) | None => Error::from(error).plain(),
-    }
+    Error::requiring("`flynn deploy-hook`", error)
 }

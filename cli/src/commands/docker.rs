@@ -6,13 +6,14 @@ use controller_api::{BuildResult, NewBuildDeployment, Role};
 use kit_oci::Platform;
 use registry_api::META_IMAGE;
 
-use super::{deploy, deploy_command};
 use crate::connection::image_client;
 use crate::context::Context;
+use crate::deploy::{build, kept, requested};
 use crate::error::{Error, Result};
 use crate::image::{Engine, Image, cluster_platform};
 use crate::rc::Cluster;
 use crate::role;
+use crate::variables::key_value;
 
 /// The user name for the cluster's registry, which checks only the password.
 const USER: &str = "user";
@@ -67,7 +68,7 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let mut image = export(name, &platform, context)?;
     // The original's upload API names no app, so it is only for cluster admins.
     let artifact = if cluster.has_token() {
-        deploy_command::push(&cluster, &controller, &owner, &mut image, context).await?
+        build::push(&cluster, &controller, &owner, &mut image, context).await?
     } else {
         upload::upload(&service, &mut image, context).await?
     };
@@ -75,14 +76,14 @@ async fn push(name: &str, context: &mut Context<'_>) -> Result<()> {
     let build = BuildResult {
         artifact: artifact.id,
         docker_command: Some([run.entrypoint.as_slice(), &run.cmd].concat()),
-        defaults: run.env.iter().rev().filter_map(|pair| super::key_value(pair)).collect(),
+        defaults: run.env.iter().rev().filter_map(|pair| key_value(pair)).collect(),
         meta: [(META_IMAGE.to_owned(), name.to_owned())].into(),
         ..BuildResult::default()
     };
     let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
     let send = || controller.deploy_build(&app, &request);
-    let started = deploy::requested::send(&controller, &app, context, send).await?;
-    deploy::kept::finish_build(&controller, &app, &started, context).await?;
+    let started = requested::send(&controller, &app, context, send).await?;
+    kept::finish_build(&controller, &app, &started, context).await?;
     let main = registry_api::main_type(&started.release.processes);
     context.stderr(format!("Docker image deployed, scale it with 'flynn scale {main}=N'"))
 }

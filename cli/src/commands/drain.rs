@@ -1,12 +1,14 @@
 //! `flynn drain`: lists, adds and removes the receivers of an app's log lines.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use controller_api::{ClientError, DRAIN_FORMATS, Drain, NewDrain};
+use controller_api::{DRAIN_FORMATS, Drain, NewDrain};
 use kit_terminal::Table;
 
 use crate::context::Context;
+use crate::error::requests::drain_failed;
 use crate::error::{Error, Result};
+use crate::receiver::read_url_and_headers;
 use crate::render::ago;
 
 /// Send the app's log lines to a syslog server or a logging service
@@ -65,12 +67,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let app = app.as_deref();
     match args.action {
         None => {
-            let drains = controller.drains(app).await.map_err(failed)?;
+            let drains = controller.drains(app).await.map_err(drain_failed)?;
             if args.json { context.json(&drains) } else { list(&drains, context) }
         }
         Some(Action::Add(add)) => {
             let new = read(add, context)?;
-            let drain = controller.create_drain(app, &new).await.map_err(failed)?;
+            let drain = controller.create_drain(app, &new).await.map_err(drain_failed)?;
             // Some services receive Logplex at such a path, so it does not select the format.
             if new.format.is_none() && new.url.ends_with("/v1/logs") {
                 context.stderr("warning: if this is an OTLP receiver, remove the drain and add it with --format otlp")?;
@@ -83,9 +85,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             warn(std::slice::from_ref(&drain), context)
         }
         Some(Action::Remove { drain }) => {
-            let drains = controller.drains(app).await.map_err(failed)?;
+            let drains = controller.drains(app).await.map_err(drain_failed)?;
             let id = &select(&drains, &drain)?.id;
-            let removed = controller.delete_drain(app, id).await.map_err(failed)?;
+            let removed = controller.delete_drain(app, id).await.map_err(drain_failed)?;
             if args.json {
                 return context.json(&removed);
             }
@@ -94,62 +96,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-/// The error of a request about drains, sinks or allowed networks. A missing endpoint has no kind of object.
-pub(super) fn failed(error: ClientError) -> Error {
-    if error.missing_kind().is_some() {
-        return error.into();
-    }
-    if error.is_not_found() && error.api_code() != Some(kit_http::ErrorCode::ObjectNotFound) {
-        return Error::msg("this cluster does not support log drains").hint("update the cluster");
-    }
-    Error::from(error).plain()
-}
-
 fn read(add: Add, context: &mut Context<'_>) -> Result<NewDrain> {
     let (url, headers) = read_url_and_headers(add.url, add.headers, context)?;
     let ca = add.ca.map(|file| context.read_text(&file)).transpose()?;
     Ok(NewDrain { url, format: add.format, headers, ca })
-}
-
-/// Reads the files and the standard input that a receiver's arguments refer to.
-pub(super) fn read_url_and_headers(
-    mut url: String,
-    header_args: Vec<String>,
-    context: &mut Context<'_>,
-) -> Result<(String, BTreeMap<String, String>)> {
-    let mut lines = Vec::new();
-    if url == "-" {
-        lines = read_lines("-", context)?;
-        url = lines.remove(0);
-    }
-    for header in header_args {
-        match header.strip_prefix('@') {
-            Some(file) => lines.extend(read_lines(file, context)?),
-            None => lines.push(header),
-        }
-    }
-    let mut headers = BTreeMap::new();
-    for line in &lines {
-        // The line is not repeated, because it may be a secret.
-        let (name, value) = line.split_once(':').ok_or_else(|| {
-            Error::msg("a header has no colon").hint("write it as --header 'NAME: VALUE'")
-        })?;
-        if headers.insert(name.trim().to_ascii_lowercase(), value.trim().to_owned()).is_some() {
-            return Err(Error::msg("two headers have the same name"));
-        }
-    }
-    Ok((url.trim().to_owned(), headers))
-}
-
-/// The lines that are not blank: at least one.
-fn read_lines(file: &str, context: &mut Context<'_>) -> Result<Vec<String>> {
-    let text = context.read_text(file)?;
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-    let lines: Vec<String> = lines.map(str::to_owned).collect();
-    if lines.is_empty() {
-        return Err(Error::msg(format!("{} is empty", if file == "-" { "stdin" } else { file })));
-    }
-    Ok(lines)
 }
 
 /// The errors do not repeat `name`, which may be a URL with credentials.

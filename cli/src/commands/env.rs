@@ -1,19 +1,16 @@
 //! `flynn env`: the environment of the app's processes. Every change is a new release.
 
-pub(crate) mod listing;
 mod shared;
 
 use std::collections::BTreeMap;
 
-use controller_api::{
-    EnvChange, ProcessEnvChange, Release, Variable, check_variable_name, env_file, references,
-    write_only,
-};
+use controller_api::{EnvChange, ProcessEnvChange, Release, Variable, references, write_only};
 
-use super::{deploy, parse_variable, release_id};
 use crate::context::Context;
+use crate::deploy::{self, release_id};
 use crate::error::{Error, Result};
 use crate::role;
+use crate::variables::{self, pair, read};
 
 /// Manage the app's environment variables
 #[derive(Debug, clap::Parser)]
@@ -137,21 +134,6 @@ fn write_only_error(name: &str) -> Error {
     Error::msg(format!("cannot read {name}: it has a write-only value"))
 }
 
-pub(super) fn pair(text: &str) -> Result<(String, String)> {
-    let pair = parse_variable(text)?;
-    check_variable_name(&pair.0).map_err(Error::msg)?;
-    Ok(pair)
-}
-
-pub(super) fn read(file: &str, context: &mut Context<'_>) -> Result<Vec<(String, String)>> {
-    let text = context.read_text(file)?;
-    let vars = env_file::parse(&text).map_err(Error::about(file))?;
-    if vars.is_empty() {
-        return Err(Error::msg(format!("{file} contains no variables")));
-    }
-    Ok(vars)
-}
-
 async fn list(
     process_type: Option<&str>,
     json: bool,
@@ -185,7 +167,7 @@ async fn list(
     if json {
         return context.json(&vars);
     }
-    let lines = vars.iter().map(|(name, value)| listing::line(name, value));
+    let lines = vars.iter().map(|(name, value)| variables::line(name, value));
     context.print_values(&lines.collect::<String>())
 }
 

@@ -7,8 +7,8 @@ use controller_api::files::{self, FilesChange};
 use kit_terminal::Table;
 use kit_units::format_size;
 
-use super::deploy::{self, requested};
 use crate::context::{Context, write_all};
+use crate::deploy::{self, requested};
 use crate::error::{Error, Result};
 
 /// Manage configuration files, which are part of the release and are mounted into all its jobs

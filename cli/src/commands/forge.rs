@@ -8,6 +8,7 @@ use kit_terminal::{Table, printable_line};
 
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::forge_failed;
 use crate::error::{Error, Result};
 use crate::render::ago;
 
@@ -106,7 +107,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let (controller, app) = context.controller_and_app()?;
     match action {
-        Action::Show | Action::GithubApps { .. } => match controller.forge(&app).await.map_err(failed)? {
+        Action::Show | Action::GithubApps { .. } => match controller.forge(&app).await.map_err(forge_failed)? {
             link if args.json => context.json(&link),
             Some(link) => show(&link, context),
             None => context.stderr(format!(
@@ -118,7 +119,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             let ForgeLinkUpdate { branch, token, preview_limit, watch_paths } = settings.read(context)?;
             let watch_paths = watch_paths.unwrap_or_default();
             let new = NewForgeLink { url, branch, kind, server, token, github_app, ca, preview_limit, watch_paths };
-            let connected = controller.connect_forge(&app, &new).await.map_err(failed)?;
+            let connected = controller.connect_forge(&app, &new).await.map_err(forge_failed)?;
             if args.json { context.json(&connected) } else { report(&connected, &app, context) }
         }
         Action::Update { settings, watch_all, yes } => {
@@ -126,13 +127,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             if watch_all {
                 update.watch_paths = Some(Vec::new());
             }
-            let old = controller.forge(&app).await.map_err(failed)?.map(|link| link.branch);
+            let old = controller.forge(&app).await.map_err(forge_failed)?.map(|link| link.branch);
             let changes_branch = update.branch.is_some() && update.branch != old;
             let deletes = changes_branch || update.preview_limit == Some(0);
             if deletes && !yes && !confirm_deletion(&controller, &app, context).await? {
                 return Ok(());
             }
-            let link = controller.update_forge(&app, &update).await.map_err(failed)?;
+            let link = controller.update_forge(&app, &update).await.map_err(forge_failed)?;
             if args.json {
                 return context.json(&link);
             }
@@ -143,7 +144,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             context.stderr(format!("To deploy the branch now: flynn -a {app} forge deploy"))
         }
         Action::Deploy => {
-            let build = controller.deploy_forge(&app).await.map_err(failed)?;
+            let build = controller.deploy_forge(&app).await.map_err(forge_failed)?;
             if args.json {
                 return context.json(&build);
             }
@@ -154,7 +155,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             if !yes && !confirm_deletion(&controller, &app, context).await? {
                 return Ok(());
             }
-            let disconnected = controller.disconnect_forge(&app).await.map_err(failed)?;
+            let disconnected = controller.disconnect_forge(&app).await.map_err(forge_failed)?;
             if args.json {
                 return context.json(&disconnected);
             }
@@ -183,7 +184,7 @@ async fn confirm_deletion(
     app: &str,
     context: &mut Context<'_>,
 ) -> Result<bool> {
-    let previews = controller.previews(app).await.map_err(failed)?;
+    let previews = controller.previews(app).await.map_err(forge_failed)?;
     let names: Vec<_> = previews.into_iter().filter_map(|preview| preview.app).collect();
     let question = format!("This deletes {} with all data. Continue?", names.join(", "));
     Ok(names.is_empty() || context.confirm(&question)?)
@@ -295,24 +296,4 @@ fn warn(warnings: &[String], context: &mut Context<'_>) -> Result<()> {
     warnings
         .iter()
         .try_for_each(|warning| context.stderr(format!("warning: {}", printable_line(warning))))
-}
-
-pub(super) fn failed(error: ClientError) -> Error {
-    let message = error.api().map_or("", |error| error.message.as_str());
-    for (field, flag) in [
-        ("type ", "--type"),
-        ("preview_limit ", "--previews"),
-        ("server ", "--server"),
-        ("watch_paths ", "--watch"),
-    ] {
-        if let Some(rest) = message.strip_prefix(field) {
-            return Error::msg(format!("{flag} {rest}"));
-        }
-    }
-    match error.api() {
-        _ if error.missing_kind().is_some() => Error::from(error),
-        None if error.is_not_found() => Error::msg("this cluster cannot deploy from a forge")
-            .hint("update it with `flynn-host update`"),
-        Some(_) | None => Error::from(error).plain(),
-    }
 }

@@ -1,10 +1,10 @@
 //! `flynn group`: groups of apps that reach each other by short names.
 
-use controller_api::{Group, Membership, MembershipChange, MembershipUpdate, NewGroup};
+use controller_api::{Group, MembershipChange, MembershipUpdate, NewGroup};
 use kit_terminal::Table;
 
-use super::info::needs_update;
-use crate::connection::{Controller, optional};
+use crate::app::{describe_group, require_groups};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -69,17 +69,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let result = dispatch(args, &controller, context).await;
     match result {
         Err(error) if error.is_missing() => {
-            check_support(&controller, "group").await?;
+            require_groups(&controller, "group").await?;
             Err(error)
         }
         Err(error @ Error::Controller(_)) if !error.is_unauthorized() => Err(error.plain()),
         other => other,
     }
-}
-
-/// Fails if the controller is too old for groups. It would also give a private app a route.
-pub(super) async fn check_support(controller: &Controller, command: &str) -> Result<()> {
-    optional(controller.groups().await)?.map(drop).ok_or_else(|| needs_update(command))
 }
 
 async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
@@ -113,15 +108,10 @@ fn report(
     context: &mut Context<'_>,
 ) -> Result<()> {
     context.stderr(match &app.group {
-        Some(group) => format!("{} is in group {}.", app.name, describe(group)),
+        Some(group) => format!("{} is in group {}.", app.name, describe_group(group)),
         None => format!("{} is in no group.", app.name),
     })?;
     warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
-}
-
-/// The group's name with the app's short names.
-pub(super) fn describe(Membership { name, names, .. }: &Membership) -> String {
-    if names.is_empty() { name.clone() } else { format!("{name}, as {}", names.join(", ")) }
 }
 
 fn listing(groups: &[Group]) -> String {

@@ -1,6 +1,44 @@
-//! The list of commands, for `flynn help` and `flynn --help`.
+//! `flynn help`: the list of commands, or one command's help.
 
-use crate::commands::Command;
+use super::Command;
+use crate::context::Context;
+use crate::error::Result;
+use crate::target::TargetArgs;
+
+/// Show usage for a specific command
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn help [--json] [<command>]")]
+pub(crate) struct Args {
+    /// Print the help of all commands as a JSON object
+    #[arg(long)]
+    json: bool,
+    /// Command to show help for
+    command: Option<String>,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if args.json {
+        return context.print(&as_json());
+    }
+    let Some(name) = args.command else {
+        return context.print(&format!("{}\n", overview()));
+    };
+    match Command::named(&name) {
+        Some(command) => context.print(&command.help()),
+        None => Err(Command::unknown(&name, &TargetArgs::default(), &[])),
+    }
+}
+
+/// An object from name to help, indented with tabs.
+fn as_json() -> String {
+    let quoted = |text: &str| serde_json::Value::from(text).to_string();
+    let entries: Vec<String> = Command::ALL
+        .iter()
+        .filter(|command| command.is_listed())
+        .map(|command| format!("\t{}: {}", quoted(command.name()), quoted(&command.help())))
+        .collect();
+    format!("{{\n{}\n}}\n", entries.join(",\n"))
+}
 
 /// The headings of the list, each with the names of its commands. The rest is listed under "Client".
 const GROUPS: [(&str, &str); 7] = [

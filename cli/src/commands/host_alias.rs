@@ -3,8 +3,8 @@
 use controller_api::{HostAliasesChange, host_aliases};
 use kit_terminal::Table;
 
-use super::deploy::{self, requested};
 use crate::context::Context;
+use crate::deploy::{self, requested};
 use crate::error::Result;
 
 /// Manage names that resolve, for the app's jobs, to the host in one of its variables

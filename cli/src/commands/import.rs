@@ -12,13 +12,14 @@ use kit_http::ErrorCode;
 use kit_ids::{ArtifactId, ReleaseId};
 use serde_json::Value;
 
-use super::archive::resources::Resources;
-use super::archive::{self, Files, Lossless, Parts, is_stored};
-use super::{create, deploy};
+use crate::archive::resources::Resources;
+use crate::archive::{self, Files, Parts, is_stored, routes, volumes};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::cluster_architecture;
+use crate::lossless::Lossless;
+use crate::{app, deploy};
 
 /// Create an app from an archive of flynn export, or a project from one of flynn compose export
 #[derive(Debug, clap::Parser)]
@@ -50,7 +51,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    args.name.as_deref().filter(|name| !name.is_empty()).map_or(Ok(()), create::check_name)?;
+    args.name.as_deref().filter(|name| !name.is_empty()).map_or(Ok(()), app::check_name)?;
     let controller = context.controller()?;
     let parts = read(args.file.clone().filter(|file| file != "-"), context)?;
     if let Some(project) = parts.json(archive::PROJECT)? {
@@ -66,12 +67,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let old_names = old.names().map(str::to_owned).collect();
     if old.private {
-        super::group::check_support(&controller, "import of a private app").await?;
+        app::require_groups(&controller, "import of a private app").await?;
     }
     new.value = App {
         private: old.private,
         name: args.name.unwrap_or_else(|| old.name.clone()),
-        team: create::checked_team(&controller, args.team).await?,
+        team: app::checked_team(&controller, args.team).await?,
         meta: old.meta,
         strategy: old.strategy,
         deploy_timeout: old.deploy_timeout,
@@ -184,7 +185,7 @@ impl Import {
             release.ok_or_else(|| Error::msg("the controller returned a release without an ID"))?;
         if !self.no_volumes {
             let owner = (self.app.name.as_str(), &release);
-            archive::volumes::import(&self.controller, owner, &self.parts, context).await?;
+            volumes::import(&self.controller, owner, &self.parts, context).await?;
         }
         // Schedules and policies need a current release, and so does a project. Otherwise the deployment sets it.
         let is_current = mismatch.is_some()
@@ -400,7 +401,7 @@ impl Import {
         let mut added = 0;
         for mut imported in routes {
             let route = &mut imported.value;
-            if !archive::routes::prepare_import(route, context)? {
+            if !routes::prepare_import(route, context)? {
                 continue;
             }
             self.rename_service(&mut route.service);
@@ -417,7 +418,7 @@ impl Import {
                 {
                     if !self.has_counterpart(&imported.value).await? {
                         let reason = Error::from(error).plain().description();
-                        archive::routes::warn_of_skipped(&imported.value, &reason, context)?;
+                        routes::warn_of_skipped(&imported.value, &reason, context)?;
                     }
                 }
                 Err(error) => return Err(error.into()),

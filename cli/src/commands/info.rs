@@ -1,13 +1,14 @@
 //! `flynn info`: shows an app's URLs, release, processes, databases, domains and volumes.
 
-use controller_api::{AppInfo, Release, ResourceSummary, RouteKind, RouteSummary, Volume};
+use controller_api::{AppInfo, Release, ResourceSummary, RouteSummary};
 use kit_terminal::Table;
 use registry_api::META_IMAGE;
 
+use crate::app::{self, describe_resource, describe_volume, summary, web_url};
 use crate::connection::{Controller, connect, optional};
 use crate::context::Context;
-use crate::error::{Error, Result};
-use crate::rc::Cluster;
+use crate::error::Result;
+use crate::error::requests::needs_update;
 
 /// Show an app's URLs, release, processes, databases, domains and volumes
 #[derive(Debug, clap::Parser)]
@@ -22,7 +23,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    let summary = fetch(&controller, &app).await?;
+    let summary = summary(&controller, &app).await?;
     let is_complete = summary.is_some();
     let info = match summary {
         Some(info) if args.json => return context.json(&info),
@@ -53,15 +54,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     context.print(&format!("=== {name}\n{}{details}", table.render()))
 }
 
-/// The app's summary; `None` if the controller is too old to have it.
-pub(super) async fn fetch(controller: &Controller, app: &str) -> Result<Option<AppInfo>> {
-    match controller.app_info(app).await.map_err(Error::from) {
-        Ok(info) => Ok(Some(info)),
-        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 /// The app with its release and routes, from endpoints that every controller has.
 async fn fetch_basics(controller: &Controller, app: &str) -> Result<AppInfo> {
     Ok(AppInfo {
@@ -70,44 +62,6 @@ async fn fetch_basics(controller: &Controller, app: &str) -> Result<AppInfo> {
         // The other rows are printed even if the routes cannot be listed.
         routes: controller.app_routes(app).await.iter().flatten().map(RouteSummary::from).collect(),
         ..AppInfo::default()
-    })
-}
-
-/// Warns whoever gives a preview something of lasting value, such as a volume or a domain.
-pub(super) async fn warn_if_preview(
-    controller: &Controller,
-    app: &str,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    // The change is made, so a failure here must not fail the command.
-    let Some(app) = controller.app(app).await.ok().filter(|app| app.is_preview()) else {
-        return Ok(());
-    };
-    let keep =
-        if app.is_fork_preview() { "" } else { " To keep it, rename it with `flynn rename`." };
-    context.stderr(format!(
-        "warning: {} is a preview, and is deleted when its pull request closes or is idle.{keep}",
-        app.name
-    ))
-}
-
-pub(super) fn needs_update(command: &str) -> Error {
-    Error::msg(format!("this cluster's version does not support `flynn {command}`"))
-        .hint("update the cluster with `flynn-host update`")
-}
-
-/// The URL of the first HTTP route. Whole domains that serve the app themselves come first.
-pub(super) fn web_url(cluster: &Cluster, routes: &[RouteSummary]) -> Option<String> {
-    let http = routes.iter().filter(|route| route.kind == RouteKind::Http);
-    let route = http.min_by_key(|route| {
-        (route.domain.starts_with('*'), route.redirect_to.is_some(), !route.path.is_empty())
-    })?;
-    let RouteSummary { domain, path, .. } = route;
-    // A port in the cluster's domain is its HTTPS port.
-    Some(match cluster.git_host().and_then(|host| host.rsplit_once(':')) {
-        Some((_, port)) if route.port == 0 => format!("https://{domain}:{port}{path}"),
-        _ if route.has_certificate => format!("https://{route}"),
-        _ => format!("http://{route}"),
     })
 }
 
@@ -152,7 +106,7 @@ fn details(info: &AppInfo) -> String {
         rows("Private:", vec!["yes (it has no default route)".to_owned()]);
     }
     if let Some(group) = &info.app.group {
-        rows("Group:", vec![super::group::describe(group)]);
+        rows("Group:", vec![app::describe_group(group)]);
     }
     let aliases = info.release.iter().flat_map(controller_api::host_aliases::all);
     let aliases: Vec<_> = aliases.map(|(name, variable)| format!("{name} ({variable})")).collect();
@@ -170,14 +124,4 @@ fn describe_release(release: &Release) -> String {
         "" => release.label(),
         description => format!("{} ({description})", release.label()),
     }
-}
-
-pub(super) fn describe_resource(resource: &ResourceSummary) -> String {
-    format!("{} {}", resource.provider, resource.id.as_ref().map_or("", |id| id.as_str()))
-}
-
-pub(super) fn describe_volume(volume: &Volume) -> String {
-    let host = volume.host_id.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
-    let state = if volume.decommissioned_at.is_some() { " (removed)" } else { "" };
-    format!("{}{host}{state}", volume.label())
 }

@@ -3,8 +3,8 @@
 use controller_api::{SshKey, SshServer};
 use kit_terminal::Table;
 
-use super::build::failed;
 use crate::context::Context;
+use crate::deploy::build::failed;
 use crate::error::{Error, Result};
 use crate::render::ago;
 

@@ -1,19 +1,15 @@
 //! `flynn limit`: shows and sets the per-job resource limits of process types.
 
-pub(crate) mod value;
-
 use std::collections::BTreeMap;
 
 use controller_api::{LimitsChange, Resources};
-use host_api::ResourceKind;
 use kit_terminal::Table;
 use kit_units::format_size;
 
-use super::deploy;
 use crate::context::Context;
+use crate::deploy;
 use crate::error::{Error, Result};
-
-pub(super) use value::{Limit, parse};
+use crate::limits::{apply, read};
 
 /// Manage resource limits
 #[derive(Debug, clap::Parser)]
@@ -99,34 +95,4 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     change.warnings.iter().try_for_each(|text| context.stderr(format!("Warning: {text}")))?;
     finished?;
     context.stdout(format!("Created release {}", change.release))
-}
-
-/// Parses limits, and reports those whose unit was inferred.
-pub(super) fn read(texts: &[String], context: &mut Context<'_>) -> Result<Vec<Limit>> {
-    let limits: Vec<Limit> = texts.iter().map(|text| parse(text)).collect::<Result<_, _>>()?;
-    for note in limits.iter().filter_map(|limit| limit.note.as_ref()) {
-        context.stderr(note)?;
-    }
-    Ok(limits)
-}
-
-pub(super) fn apply(limits: &[Limit], resources: &mut Resources) {
-    for limit in limits {
-        resources.set(limit.kind, Some(limit.value), Some(limit.value));
-    }
-}
-
-/// The default limits of a job.
-pub fn defaults() -> Resources {
-    let mut resources = Resources::default();
-    let defaults = [
-        (ResourceKind::Memory, 1 << 30),
-        (ResourceKind::Cpu, 1000),
-        (ResourceKind::TempDisk, 100 << 20),
-        (ResourceKind::MaxFd, 10_000),
-    ];
-    for (kind, value) in defaults {
-        resources.set(kind, Some(value), Some(value));
-    }
-    resources
 }

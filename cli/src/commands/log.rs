@@ -1,24 +1,21 @@
 //! `flynn log`: prints an app's log. With `--follow` it reconnects, for example after the log
 //! aggregator or the controller has been replaced.
 
-pub(super) mod merged;
-pub(crate) mod printed;
 mod router;
 mod search;
 
-use std::time::Duration;
-
 use chrono::{DateTime, Utc};
-use futures_util::StreamExt as _;
 use kit_http::ClientError;
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use self::printed::PrintedLines;
-use super::deploy;
 use crate::connection::{Controller, is_missing};
 use crate::context::{Context, write_all};
+use crate::deploy;
 use crate::error::{Error, Result};
+use crate::logs::printed::PrintedLines;
+use crate::logs::{
+    ALL_LINES, Message, RECONNECT_PAUSE, RECONNECT_TIMEOUT, is_transient, read_messages,
+};
 
 /// Show the app's log
 #[derive(Debug, clap::Parser)]
@@ -79,31 +76,8 @@ enum Action {
     Router(router::Args),
 }
 
-/// A line as the log aggregator sends it.
-#[derive(Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-struct Message {
-    host_id: String,
-    job_id: String,
-    msg: String,
-    process_type: String,
-    source: String,
-    stream: String,
-    timestamp: Option<chrono::DateTime<chrono::FixedOffset>>,
-}
-
-/// Maximum line length, far above the aggregator's truncation limit.
-const MAX_LINE: usize = 1 << 20;
-
-/// The aggregator's buffer size per app. Without `lines`, `follow` returns only new lines.
-const ALL_LINES: &str = "10000";
-
 /// The process types of lines that no release defines: one-off jobs, builds, and the platform's components.
 const BUILT_IN_TYPES: [&str; 4] = ["", "slugbuilder", "router", "controller"];
-
-/// How long reconnecting is attempted.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(300);
-const RECONNECT_PAUSE: Duration = Duration::from_millis(250);
 
 pub(crate) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()> {
     if let Some(Action::Router(args)) = args.action.take() {
@@ -150,64 +124,10 @@ async fn supported<T>(
     match response.map_err(Error::from) {
         Err(error) if error.is_missing() => {
             controller.app(app).await?;
-            Err(Error::msg(format!("this cluster is too old for {feature}"))
-                .hint("update the cluster"))
+            Err(Error::unsupported(feature))
         }
         other => other,
     }
-}
-
-/// Whether a retry may help. Client errors are permanent.
-fn is_transient(error: &ClientError) -> bool {
-    if let ClientError::Api { status, .. } | ClientError::Status { status, .. } = error {
-        return !status.is_client_error();
-    }
-    !error.is_not_found()
-}
-
-/// The last messages of a job, without timestamp and source.
-pub(super) async fn last_lines(
-    controller: &Controller,
-    app: &str,
-    job: &str,
-    count: usize,
-) -> Result<Vec<String>> {
-    let query = [("job_id", job.to_owned()), ("lines", count.to_string())];
-    let bytes = controller.app_log(app, &query).await?.bytes().await?;
-    let messages = serde_json::Deserializer::from_slice(&bytes).into_iter::<Message>();
-    Ok(messages.map_while(Result::ok).map(|message| message.msg).collect())
-}
-
-/// Passes on each message until the response ends. The inner error is a broken connection.
-async fn read_messages(
-    controller: &Controller,
-    app: &str,
-    query: &[(&'static str, String)],
-    mut handle: impl FnMut(Message) -> Result<()>,
-) -> Result<Result<(), ClientError>> {
-    let mut body = Box::pin(controller.app_log(app, query).await?.into_stream(None));
-    let mut rest = Vec::new();
-    while let Some(chunk) = body.next().await {
-        match chunk {
-            Ok(chunk) => rest.extend_from_slice(&chunk),
-            Err(error) => return Ok(Err(error)),
-        }
-        // Messages are concatenated, with or without newlines.
-        let mut messages = serde_json::Deserializer::from_slice(&rest).into_iter::<Message>();
-        let mut read = 0;
-        while let Some(message) = messages.next() {
-            if message.as_ref().is_err_and(serde_json::Error::is_eof) {
-                break;
-            }
-            handle(message.map_err(Error::about("invalid log line from the controller"))?)?;
-            read = messages.byte_offset();
-        }
-        rest.drain(..read);
-        if rest.len() > MAX_LINE {
-            return Err(Error::msg("the controller sent a log line longer than 1 MiB"));
-        }
-    }
-    Ok(Ok(()))
 }
 
 struct LogStream {
@@ -321,27 +241,5 @@ impl Args {
             "stderr" if self.split_stderr => write_all(context.streams.err, line + "\n"),
             _ => context.print_raw(&(line + "\n")),
         }
-    }
-}
-
-impl Message {
-    /// Whether it was not printed yet; it then counts as printed.
-    fn is_new(&self, printed: &mut PrintedLines) -> bool {
-        // Flynn's lines about a job are not ordered with the job's own, and routers' lines have no job.
-        let stream = format!("{} {} {}", self.host_id, self.source, self.stream);
-        printed.is_new(&self.job_id, &stream, self.timestamp)
-    }
-
-    fn with_source(&self) -> String {
-        let time = self.timestamp.map(|at| at.to_rfc3339_opts(chrono::SecondsFormat::Micros, true));
-        let (time, source, kind) = (time.unwrap_or_default(), &self.source, &self.process_type);
-        let job = &self.job_id;
-        if source != "flynn" && (kind != "router" || !job.is_empty()) {
-            return format!("{time} {source}[{kind}.{job}]: {}", self.msg);
-        }
-        // Hosts mark their notices for clients that show no source.
-        let text = self.msg.strip_prefix("flynn: ").unwrap_or(&self.msg);
-        let separator = if job.is_empty() { "" } else { "." };
-        format!("{time} {source}[{kind}{separator}{job}]: {text}")
     }
 }

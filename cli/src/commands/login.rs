@@ -8,13 +8,13 @@ mod entry;
 use controller_api::{InvitationAcceptance, Login, REASON_SSO_REQUIRED, Role};
 
 use self::entry::Entry;
-use super::account::credentials::Credentials;
-use super::account::link::Link;
-use super::account::role_on;
-use super::cluster::add::configure_git;
+use crate::account::credentials::Credentials;
+use crate::account::link::Link;
+use crate::account::{self, role_on};
 use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::git::setup::configure_git;
 use crate::rc::{Cluster, TOKEN_PREFIX};
 
 /// The name of the git remote that `flynn create` adds too.
@@ -169,7 +169,7 @@ async fn authenticate(
         Method::Browser => browser::log_in(&controller, context).await?,
         Method::CiJob { app } => {
             let issued = ci::log_in(app, &args.ci, cluster, context).await?;
-            return Ok((issued.secret, super::token::rights(&issued.token)));
+            return Ok((issued.secret, account::rights(&issued.token)));
         }
         Method::Invitation(link) if is_claimed(link, args, &controller).await? => {
             let issued = browser::log_in(&controller, context).await?;

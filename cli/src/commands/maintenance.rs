@@ -2,9 +2,9 @@
 
 use controller_api::{AppMaintenance, ClientError, MAX_MAINTENANCE_PAGE, MaintenanceUpdate};
 
-use super::route::confirmed;
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
 
 /// Show or switch maintenance mode, in which all HTTP routes of the app respond with status 503
@@ -89,7 +89,7 @@ async fn supported<T>(
     match response.map_err(Error::from) {
         Err(error) if error.is_missing() => {
             controller.app(app).await?;
-            Err(Error::msg("this cluster has no maintenance mode").hint("update the cluster"))
+            Err(Error::unsupported("maintenance mode"))
         }
         other => other.map_err(Error::plain),
     }

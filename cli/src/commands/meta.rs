@@ -2,9 +2,9 @@
 
 use kit_terminal::Table;
 
-use super::parse_variable;
 use crate::context::Context;
 use crate::error::Result;
+use crate::variables::parse_variable;
 
 /// Manage the app's metadata
 #[derive(Debug, clap::Parser)]

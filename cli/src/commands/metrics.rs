@@ -5,13 +5,13 @@ mod push;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use controller_api::{ClientError, MAX_HISTORY_SECONDS, MetricsHistory, MetricsPoint};
-use kit_http::ErrorCode;
+use controller_api::{MAX_HISTORY_SECONDS, MetricsHistory, MetricsPoint};
 use kit_terminal::{Table, printable_line};
-use kit_units::Bytes;
 
 use crate::context::Context;
+use crate::error::requests::metrics_failed;
 use crate::error::{Error, Result};
+use crate::render::size;
 
 /// Show the history of the app's CPU, memory and requests. 100% is one CPU
 #[derive(Debug, clap::Parser)]
@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let mut history = match args.action {
         Some(Action::Push(args)) => return push::run(args, context).await,
         Some(Action::Scrape) => {
-            let text = context.controller()?.scrape_metrics().await.map_err(failed)?;
+            let text = context.controller()?.scrape_metrics().await.map_err(metrics_failed)?;
             let text = String::from_utf8_lossy(&text);
             return text.lines().try_for_each(|line| context.stdout(line));
         }
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             controller.app_metrics_history(&app, args.since).await
         }
     }
-    .map_err(failed)?;
+    .map_err(metrics_failed)?;
     history.series.retain(|series| !series.points.is_empty());
     if let Some(wanted) = &args.process_type {
         let names: Vec<_> =
@@ -87,21 +87,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         context.stderr("No metrics were recorded in this period.")?;
     }
     Ok(())
-}
-
-/// The error of a request about metrics. A missing endpoint has no kind of object.
-pub(super) fn failed(error: ClientError) -> Error {
-    if error.missing_kind().is_some() || crate::error::is_unauthorized(&error) {
-        return error.into();
-    }
-    if error.is_not_found() && error.api_code() != Some(ErrorCode::ObjectNotFound) {
-        return Error::msg("this cluster does not support metrics").hint("update the cluster");
-    }
-    Error::from(error).plain()
-}
-
-pub(super) fn size(bytes: u64) -> String {
-    Bytes(bytes).rounded().to_string()
 }
 
 fn parse_since(text: &str) -> Result<Duration, &'static str> {

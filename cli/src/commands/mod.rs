@@ -1,10 +1,8 @@
 //! The table of commands. Each module has one command's arguments and implementation.
 
 mod access;
-pub(crate) mod account;
 mod alert;
 mod apps;
-pub(crate) mod archive;
 mod audit;
 mod backup;
 mod build;
@@ -16,23 +14,20 @@ mod cp;
 mod create;
 mod cron;
 mod dashboard;
-pub(crate) mod database;
 mod delete;
-mod deploy;
 pub(crate) mod deploy_command;
 mod deploy_hook;
 mod deployment;
 mod docker;
 mod drain;
-pub(crate) mod env;
-mod exec;
+mod env;
 pub(crate) mod export;
 mod file;
 mod forge;
 mod git_credentials;
 mod group;
 pub(crate) mod help;
-mod help_command;
+
 mod host_alias;
 mod import;
 mod info;
@@ -49,7 +44,7 @@ mod metrics;
 mod mongodb;
 mod mysql;
 mod open;
-pub(crate) mod pg;
+mod pg;
 mod port;
 mod preview;
 mod process;
@@ -63,9 +58,7 @@ pub(crate) mod release;
 mod remote;
 mod rename;
 mod resource;
-mod restart;
 pub(crate) mod route;
-pub(crate) mod run;
 pub(crate) mod scale;
 mod sso;
 mod stop_timeout;
@@ -76,12 +69,13 @@ mod top;
 mod trust;
 mod user;
 mod version;
-pub(crate) mod volume;
+mod volume;
 mod whoami;
 
 use crate::arguments::{self, EarlyExit};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::{exec, restart, run};
 use crate::target::TargetArgs;
 use crate::{heroku, similar};
 
@@ -138,7 +132,7 @@ macro_rules! commands {
 }
 
 commands! {
-    Help help_command "help" "show usage for a specific command" true;
+    Help help "help" "show usage for a specific command" true;
     Install install "install" "install a cluster over SSH" true;
     Cluster cluster "cluster" "manage clusters" true;
     Dashboard dashboard "dashboard" "open the dashboard in a browser" true;
@@ -249,21 +243,4 @@ pub(crate) fn exit_early(context: &mut Context<'_>, exit: EarlyExit) -> Result<(
         None if exit.status == 0 => Ok(()),
         None => Err(Error::Status(exit.status)),
     }
-}
-
-/// The release's ID for display.
-fn release_id(release: &controller_api::Release) -> String {
-    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
-}
-
-/// Parses a `KEY=VALUE` argument whose key is not empty.
-fn parse_variable(text: &str) -> Result<(String, String)> {
-    let pair = key_value(text).filter(|(key, _)| !key.is_empty());
-    pair.ok_or_else(|| Error::verbatim(format!("invalid var format: {text:?}")))
-}
-
-/// `KEY=VALUE`.
-fn key_value(text: &str) -> Option<(String, String)> {
-    let (key, value) = text.split_once('=')?;
-    Some((key.to_owned(), value.to_owned()))
 }

@@ -1,19 +1,12 @@
 //! `flynn mongodb`: the shared database commands, for MongoDB.
 
-use super::database::{self, Console, Engine, Selection};
 use crate::context::Context;
+use crate::database::{self, Console, MONGODB, Selection};
 use crate::error::Result;
-
-pub(super) const ENGINE: Engine = Engine {
-    names: controller_api::DatabaseEngine::MONGODB,
-    noun: "database",
-    prefix: "MONGO",
-    dumps_text: false,
-};
 
 /// Manage MongoDB databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&ENGINE, "mongo"))]
+#[command(override_usage = database::usage(&MONGODB, "mongo"))]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
@@ -32,7 +25,7 @@ enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
-        Action::Mongo(console) => database::console(&ENGINE, console, db, context).await,
-        Action::Shared(action) => database::run(&ENGINE, action, db, context).await,
+        Action::Mongo(console) => database::console(&MONGODB, console, db, context).await,
+        Action::Shared(action) => database::run(&MONGODB, action, db, context).await,
     }
 }

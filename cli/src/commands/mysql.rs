@@ -1,19 +1,12 @@
 //! `flynn mysql`: the shared database commands, for MySQL.
 
-use super::database::{self, Console, Engine, Selection};
 use crate::context::Context;
+use crate::database::{self, Console, MYSQL, Selection};
 use crate::error::Result;
-
-pub(super) const ENGINE: Engine = Engine {
-    names: controller_api::DatabaseEngine::MYSQL,
-    noun: "database",
-    prefix: "MYSQL_",
-    dumps_text: true,
-};
 
 /// Manage MySQL databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&ENGINE, "console"))]
+#[command(override_usage = database::usage(&MYSQL, "console"))]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
@@ -32,7 +25,7 @@ enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
-        Action::Console(console) => database::console(&ENGINE, console, db, context).await,
-        Action::Shared(action) => database::run(&ENGINE, action, db, context).await,
+        Action::Console(console) => database::console(&MYSQL, console, db, context).await,
+        Action::Shared(action) => database::run(&MYSQL, action, db, context).await,
     }
 }

@@ -2,8 +2,8 @@
 
 use kit_terminal::Table;
 
-use super::deploy::{self, requested};
 use crate::context::Context;
+use crate::deploy::{self, requested};
 use crate::error::Result;
 
 /// List or change the ports of process types. Each port has a service, to which a route can point

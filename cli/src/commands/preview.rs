@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use controller_api::{Preview, PreviewState};
 use kit_terminal::Table;
 
-use super::env::{listing, pair};
-use super::forge::failed;
 use crate::context::Context;
+use crate::error::requests::forge_failed;
 use crate::error::{Error, Result};
+use crate::variables::{self, pair};
 
 /// The characters of a title that the table shows.
 const MAX_TITLE: usize = 60;
@@ -70,28 +70,28 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     match args.action.unwrap_or(Action::List) {
         Action::List => {
-            let previews = controller.previews(&app).await.map_err(failed)?;
+            let previews = controller.previews(&app).await.map_err(forge_failed)?;
             if args.json { context.json(&previews) } else { list(&previews, &app, context) }
         }
         Action::Approve { number, commit } => {
             let preview =
-                controller.approve_preview(&app, number, &commit).await.map_err(failed)?;
+                controller.approve_preview(&app, number, &commit).await.map_err(forge_failed)?;
             if args.json {
                 return context.json(&preview);
             }
             context.stderr(format!("Approved {commit:.7} of pull request {number}. `flynn -a {app} preview` shows its state."))
         }
         Action::Remove { number } => {
-            controller.remove_preview(&app, number).await.map_err(failed)?;
+            controller.remove_preview(&app, number).await.map_err(forge_failed)?;
             context.stderr(format!("The preview of pull request {number} is being deleted."))
         }
         Action::Env { change: None } => {
-            let env = controller.preview_env(&app).await.map_err(failed)?;
+            let env = controller.preview_env(&app).await.map_err(forge_failed)?;
             if args.json {
                 return context.json(&env);
             }
             env.iter()
-                .try_for_each(|(name, value)| context.print_values(&listing::line(name, value)))
+                .try_for_each(|(name, value)| context.print_values(&variables::line(name, value)))
         }
         Action::Env { change: Some(change) } => {
             let changes: BTreeMap<_, _> = match change {
@@ -101,7 +101,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                     pairs.collect::<Result<_>>()?
                 }
                 EnvChange::Unset { vars } => {
-                    let env = controller.preview_env(&app).await.map_err(failed)?;
+                    let env = controller.preview_env(&app).await.map_err(forge_failed)?;
                     if let Some(name) = vars.iter().find(|name| !env.contains_key(*name)) {
                         return Err(Error::msg(format!(
                             "the preview variable {name:?} is not set"
@@ -110,7 +110,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                     vars.into_iter().map(|name| (name, None)).collect()
                 }
             };
-            controller.update_preview_env(&app, &changes).await.map_err(failed)?;
+            controller.update_preview_env(&app, &changes).await.map_err(forge_failed)?;
             context.stderr(format!(
                 "Changed {} for new previews. Change an existing one with `flynn -a PREVIEW env`.",
                 Vec::from_iter(changes.into_keys()).join(", ")

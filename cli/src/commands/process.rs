@@ -3,10 +3,10 @@
 use controller_api::{RunSetting, RunSettings, RunSettingsChange};
 use kit_terminal::Table;
 
-use super::deploy::requested;
-use super::run::needs_shell;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::deploy::requested::{self, change_run_settings};
+use crate::error::Result;
+use crate::words::{parse_command, parse_entrypoint};
 
 /// List or change the entrypoint, command, user, working directory and stop signal of process types. They override the
 /// image's, and later images keep them
@@ -102,20 +102,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             (process_type, state)
         }
     };
-    deploy(&name, &change, &state, context).await
-}
-
-/// Deploys a change, and prints the new `state`.
-pub(super) async fn deploy(
-    name: &str,
-    change: &RunSettingsChange,
-    state: &str,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let request = || controller.change_run_settings(&app, name, change);
-    let deployment = requested::send(&controller, &app, context, request).await?;
-    requested::finish_change(&controller, &app, deployment, state, context).await
+    change_run_settings(&name, &change, &state, context).await
 }
 
 async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -142,23 +129,4 @@ fn describe(settings: &RunSettings) -> String {
     ];
     let parts = Vec::from_iter(parts.into_iter().flatten());
     if parts.is_empty() { "the image's".to_owned() } else { parts.join(", ") }
-}
-
-/// Parses a JSON list or words. A command with shell syntax is run through a shell.
-pub(super) fn parse_command(text: &str) -> Vec<String> {
-    words(text).unwrap_or_else(|| ["/bin/sh", "-c", text].map(str::to_owned).into())
-}
-
-/// A shell would discard the command that follows the entrypoint, so shell syntax is refused.
-pub(super) fn parse_entrypoint(text: &str) -> Result<Vec<String>> {
-    words(text).ok_or_else(|| {
-        Error::msg(format!("invalid entrypoint {text:?}: it is not run through a shell"))
-            .hint(r#"use a JSON list, for example '["/bin/sh", "-c", "exec app"]'"#)
-    })
-}
-
-fn words(text: &str) -> Option<Vec<String>> {
-    serde_json::from_str(text).ok().or_else(|| {
-        text.split_whitespace().map(|word| (!needs_shell(word)).then(|| word.to_owned())).collect()
-    })
 }

@@ -3,8 +3,8 @@
 use controller_api::{Promotion, PromotionEvent};
 use kit_http::SseError;
 
-use super::deploy;
 use crate::context::{Context, write_all};
+use crate::deploy;
 use crate::error::{Error, Result};
 use crate::target::{Target, TargetArgs};
 
@@ -13,7 +13,7 @@ use crate::target::{Target, TargetArgs};
 #[command(override_usage = "flynn promote [-r <release>] <from> <to>")]
 pub(crate) struct Args {
     /// Release of the first app, by number (v12) or ID; defaults to its current one
-    #[arg(short, long, value_parser = super::release::reference)]
+    #[arg(short, long, value_parser = deploy::reference)]
     release: Option<String>,
     /// App or git remote that has the build
     from: String,
@@ -39,8 +39,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let promotion = Promotion { from, release: args.release.unwrap_or_default() };
     let mut events = match controller.promote(&app, &promotion).await.map_err(Error::from) {
         Err(error) if error.is_missing() && !error.is_about_the_app() => {
-            return Err(Error::msg("this cluster does not support `flynn promote`")
-                .hint("update it with `flynn-host update`"));
+            return Err(Error::unsupported("`flynn promote`"));
         }
         events => events.map_err(Error::plain)?,
     };

@@ -3,10 +3,11 @@
 use controller_api::{Job, JobState};
 use kit_terminal::Table;
 
-use super::deploy;
 use crate::context::Context;
+use crate::deploy;
 use crate::error::Result;
-use crate::render::{ago, describe_exit};
+use crate::job::{how_it_exited, note_sleeping, shown_id};
+use crate::render::ago;
 
 /// The process type that is shown for one-off jobs.
 const ONE_OFF: &str = "run";
@@ -54,7 +55,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return context.print(&ids);
     }
     context.print(&table(&jobs, args.command).render())?;
-    super::scale::note_sleeping(&controller, &app, context).await
+    note_sleeping(&controller, &app, context).await
 }
 
 impl Args {
@@ -113,22 +114,4 @@ pub fn reason(job: &Job, now: chrono::DateTime<chrono::Utc>) -> String {
     let Some(how) = how_it_exited(job) else { return job.host_error.clone().unwrap_or_default() };
     let when = ago(job.updated_at.map(|at| at.0), now);
     if when.is_empty() { how } else { format!("{how}, {when}") }
-}
-
-/// The exit status of a job that has exited, with its host's explanation.
-pub(super) fn how_it_exited(job: &Job) -> Option<String> {
-    let has_exited = job.state.is_some_and(|state| !state.is_active());
-    let status = job.exit_status.filter(|_| has_exited)?;
-    Some(match job.host_error.clone().filter(|error| !error.is_empty()) {
-        // The host's error already names the signal.
-        Some(error) if status > 128 => error,
-        Some(error) => format!("{}: {error}", describe_exit(status.into())),
-        None => describe_exit(status.into()),
-    })
-}
-
-/// A job that has no host yet is identified by its UUID alone.
-pub(super) fn shown_id(job: &Job) -> String {
-    let id = job.id.as_ref().map(ToString::to_string);
-    id.or_else(|| job.uuid.as_ref().map(ToString::to_string)).unwrap_or_default()
 }

@@ -1,8 +1,7 @@
 //! `flynn redeploy`: deploys the app's latest build again, or builds its source again.
 
-use super::deploy::{self, requested};
-use super::deploy_command;
 use crate::context::Context;
+use crate::deploy::{self, build, kept, requested};
 use crate::error::Result;
 
 /// Deploy the app's latest build again with the current configuration, even if its deployment failed
@@ -21,7 +20,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     if args.rebuild {
         let queued = controller.rebuild(&app).await.map_err(requested::explain)?;
-        return deploy_command::follow_queued(&controller, &queued, args.detach, context).await;
+        return build::follow_queued(&controller, &queued, args.detach, context).await;
     }
     let deployment =
         requested::send(&controller, &app, context, || controller.redeploy(&app)).await?;
@@ -29,5 +28,5 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         context.stderr(format!("Deploying {source} again."))?;
     }
     deploy::finish(&controller, &app, &deployment, context).await?;
-    deploy::kept::print_released(&controller, &deployment, context).await
+    kept::print_released(&controller, &deployment, context).await
 }

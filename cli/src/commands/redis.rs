@@ -2,20 +2,13 @@
 
 mod settings;
 
-use super::database::{self, Console, Engine, Selection};
 use crate::context::Context;
+use crate::database::{self, Console, REDIS, Selection};
 use crate::error::Result;
-
-pub(super) const ENGINE: Engine = Engine {
-    names: controller_api::DatabaseEngine::REDIS,
-    noun: "server",
-    prefix: "REDIS_",
-    dumps_text: false,
-};
 
 /// Manage Redis databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&ENGINE, "redis-cli")
+#[command(override_usage = database::usage(&REDIS, "redis-cli")
     + "\nflynn redis settings [--policy <policy>] [--keyspace-events <classes>] [--memory <size>] [--json]")]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -39,8 +32,8 @@ enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
-        Action::RedisCli(console) => database::console(&ENGINE, console, db, context).await,
+        Action::RedisCli(console) => database::console(&REDIS, console, db, context).await,
         Action::Settings(args) => settings::run(args, db, context).await,
-        Action::Shared(action) => database::run(&ENGINE, action, db, context).await,
+        Action::Shared(action) => database::run(&REDIS, action, db, context).await,
     }
 }

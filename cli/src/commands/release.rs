@@ -11,10 +11,10 @@ use controller_api::{Artifact, ArtifactType, Release};
 use serde_json::Value;
 use sha2::{Digest as _, Sha512_256};
 
-use super::archive::Lossless;
-use super::deploy;
 use crate::context::Context;
+use crate::deploy::{self, reference};
 use crate::error::{Error, NOT_FOUND, Result};
+use crate::lossless::Lossless;
 
 /// Manage releases
 #[derive(Debug, clap::Parser)]
@@ -170,13 +170,6 @@ async fn update(
     });
     let id = id.await?;
     context.stderr(format!("Created release {id}."))
-}
-
-/// Accepts `12` and `V12` for `v12`.
-pub(super) fn reference(text: &str) -> Result<String, std::convert::Infallible> {
-    let number = format!("v{}", text.strip_prefix('V').unwrap_or(text));
-    let is_number = controller_api::parse_release_number(&number).is_some();
-    Ok(if is_number { number } else { text.to_owned() })
 }
 
 /// The file, or stdin for `-`. Unknown members are kept for a newer controller, with a warning.

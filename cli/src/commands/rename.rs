@@ -2,9 +2,10 @@
 
 use controller_api::{AppRename, RouteSummary};
 
-use super::{create, info};
+use crate::app;
 use crate::connection::connect;
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
 
@@ -20,7 +21,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    create::check_name(&args.name)?;
+    app::check_name(&args.name)?;
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
@@ -28,7 +29,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Ok(renamed) => renamed,
         Err(error) if error.is_missing() && !error.is_about_the_app() => {
             controller.app(&app).await?;
-            return Err(info::needs_update("rename"));
+            return Err(needs_update("rename"));
         }
         Err(error) => return Err(error.plain()),
     };

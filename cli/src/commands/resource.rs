@@ -1,20 +1,21 @@
 //! `flynn resource`: an app's resources, such as databases.
 
 mod list;
-pub(super) mod operation;
 
-pub(super) use controller_api::resource_variables as variables;
-use controller_api::{ClientError, OperationKind, OperationRequest, Resource, ResourceReq, Role};
+use controller_api::{
+    OperationKind, OperationRequest, Resource, Role, resource_variables as variables,
+};
 use kit_ids::{OperationId, ResourceId};
 use kit_terminal::Table;
 use kit_units::format_size;
 
-use super::deploy;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::database::operation;
+use crate::database::resource::{explain_unknown_provider, id_of, required_id};
 use crate::error::{Error, Result};
 use crate::render::ago;
-use crate::role;
+use crate::{deploy, role};
 
 /// Manage the app's resources
 #[derive(Debug, clap::Parser)]
@@ -137,30 +138,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             operation::report(&done, "Restored", " and created release", context)
         }
     }
-}
-
-/// Creates a resource for an app, without its variables. Starts the provider's engine at its first use.
-pub(super) async fn provision(
-    controller: &Controller,
-    app: &str,
-    provider: &str,
-    context: &mut Context<'_>,
-) -> Result<Resource> {
-    // Older controllers have no status, and the request for the resource reports any other failure.
-    let mut status = controller.provider_status(provider).await.ok();
-    if status.as_ref().is_some_and(|status| !status.started) {
-        // A mistyped app must not start an engine.
-        controller.app(app).await?;
-        context.stderr(format!("Starting {provider} for its first use on this cluster..."))?;
-        let started = controller.start_provider(provider).await;
-        status = Some(started.map_err(|error| Error::from(error).plain())?);
-    }
-    if let Some(notice) = status.and_then(|status| status.description?.notice) {
-        context.stderr(notice)?;
-    }
-    let request = ResourceReq { apps: vec![app.to_owned()], ..ResourceReq::default() };
-    let created = controller.provision_resource(provider, &request).await;
-    explain_unknown_provider(controller, provider, created).await
 }
 
 async fn detach(provider: &str, id: Option<ResourceId>, context: &mut Context<'_>) -> Result<()> {
@@ -318,36 +295,4 @@ async fn sole_resource(
             id_of(resource)
         ))
     }))
-}
-
-/// Replaces a not-found error with a list of the providers if the cause is an unknown provider.
-pub(super) async fn explain_unknown_provider<T>(
-    controller: &Controller,
-    name: &str,
-    result: Result<T, ClientError>,
-) -> Result<T> {
-    let result = result.map_err(Error::from);
-    if !result.as_ref().is_err_and(|error| error.is_missing() && !error.is_about_the_app()) {
-        return result;
-    }
-    let Ok(known) = controller.providers().await else { return result };
-    if known.iter().any(|provider| provider.name == name) {
-        return result;
-    }
-    let names: Vec<&str> = known.iter().map(|provider| provider.name.as_str()).collect();
-    let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    Err(Error::msg(format!("unknown provider {name:?} (available: {names})")))
-}
-
-pub(super) fn required_id(resource: &Resource) -> Result<&ResourceId> {
-    let id = resource.id.as_ref();
-    id.ok_or_else(|| Error::msg("the controller returned a resource without an ID"))
-}
-
-pub(super) fn id_of(resource: &Resource) -> String {
-    resource.id.as_ref().map(ToString::to_string).unwrap_or_default()
-}
-
-pub(super) fn provider_id(resource: &Resource) -> &str {
-    resource.provider.as_ref().map_or("", |id| id.as_str())
 }

@@ -16,7 +16,7 @@ use controller_api::{Route, RouteKind};
 use kit_terminal::Table;
 
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Manage routes
 #[derive(Debug, clap::Parser)]
@@ -73,17 +73,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Check { route, json }) => check::run(route.as_deref(), json, context).await,
         Some(Action::Remove { route }) => remove::run(&route, context).await,
     }
-}
-
-/// Fails if some routers have not confirmed a change.
-pub(super) fn confirmed(change: &str, unconfirmed: &[String]) -> Result<()> {
-    if unconfirmed.is_empty() {
-        return Ok(());
-    }
-    let routers = unconfirmed.join("\n  ");
-    Err(Error::msg(format!("{change}, but not all routers have applied it:\n  {routers}")).hint(
-        "the change is kept and applies when they are ready; check them with `flynn-host doctor`",
-    ))
 }
 
 async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {

@@ -8,14 +8,15 @@ mod wait;
 use std::collections::BTreeMap;
 
 use controller_api::{Formation, ProcessCounts, Release, ScaleRequest};
-pub(super) use policy::note_sleeping;
-use progress::Progress;
-use request::Request;
 
-use super::{deploy, release_id, volume};
+use self::progress::Progress;
+use self::request::Request;
+use crate::app;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::deploy::{self, release_id};
 use crate::error::{Error, Result};
+use crate::job::note_sleeping;
 
 /// Show or change how many jobs of each process type run, and when they sleep or autoscale
 #[derive(Debug, clap::Parser)]
@@ -170,7 +171,7 @@ async fn change(
     let id = release.id.as_ref().ok_or_else(|| Error::msg("the release has no ID"))?;
     let response = controller.put_scale(app, id, &body).await?;
     context.stdout(format!("scaling {}\n", changes(&response)))?;
-    let note = response.wanted_processes().and_then(|counts| volume::not_shared(release, counts));
+    let note = response.wanted_processes().and_then(|counts| app::not_shared(release, counts));
     if let Some(note) = note {
         context.stderr(note)?;
     }

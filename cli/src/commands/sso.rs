@@ -3,9 +3,8 @@
 use controller_api::{GroupMapping, SsoEmail, SsoSettings};
 use kit_terminal::Table;
 
-use super::account;
-use super::info::needs_update;
-use crate::connection::{Controller, is_missing};
+use crate::account::{self, explain_sso};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -107,21 +106,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         None => show(args.json, &controller, context).await,
         Some(action) => change(action, &controller, context).await,
     };
-    explain(result, &controller, "sso").await
-}
-
-/// Prints the controller's errors as sentences, and recognizes a cluster that has no OpenID Connect yet.
-pub(super) async fn explain(
-    result: Result<()>,
-    controller: &Controller,
-    command: &str,
-) -> Result<()> {
-    if result.as_ref().is_err_and(Error::is_missing)
-        && controller.login_methods().await.is_err_and(|error| is_missing(&error))
-    {
-        return Err(needs_update(command));
-    }
-    result.map_err(|error| if error.is_unauthorized() { error } else { error.plain() })
+    explain_sso(result, &controller, "sso").await
 }
 
 async fn change(action: Action, controller: &Controller, context: &mut Context<'_>) -> Result<()> {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use controller_api::DEFAULT_STOP_TIMEOUT;
 use kit_terminal::Table;
 
-use super::deploy::requested;
 use crate::context::Context;
+use crate::deploy::requested;
 use crate::error::Result;
 use crate::render::parse_seconds;
 

@@ -3,7 +3,7 @@
 use controller_api::{Role, Team};
 use kit_terminal::Table;
 
-use super::account;
+use crate::account;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;

@@ -8,11 +8,11 @@ use controller_api::{ComposeRequest, ComposeSource, Template};
 use kit_terminal::Table;
 
 use self::catalog::Catalog;
-use super::compose::apply::{Change, RunArgs};
-use super::compose::project::normal_name;
-use super::compose::{PlacementArgs, UpdateArgs, failed, found};
+use crate::compose::apply::{Change, RunArgs};
+use crate::compose::{PlacementArgs, UpdateArgs, failed, found, normal_name};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::variables::key_value;
 
 /// Deploy ready-made apps from templates
 ///
@@ -163,7 +163,7 @@ async fn deploy(args: DeployArgs, context: &mut Context<'_>) -> Result<()> {
     let mut variables = BTreeMap::new();
     for text in &args.variables {
         let from_shell = || Some((text.clone(), context.environment.variables.get(text)?.clone()));
-        let (name, value) = super::key_value(text).or_else(from_shell).ok_or_else(|| {
+        let (name, value) = key_value(text).or_else(from_shell).ok_or_else(|| {
             Error::msg(format!("--set {text} has no value, and the shell has no such variable"))
                 .hint("use --set NAME=VALUE")
         })?;

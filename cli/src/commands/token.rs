@@ -4,7 +4,7 @@ use chrono::Utc;
 use controller_api::{NewToken, Role, Token};
 use kit_terminal::Table;
 
-use super::account::{self, role_on, time};
+use crate::account::{self, rights, time};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -88,11 +88,6 @@ async fn create(new: &NewToken, controller: &Controller, context: &mut Context<'
         }
     }
     Ok(())
-}
-
-pub(super) fn rights(token: &Token) -> String {
-    let limit = |role| role_on(role, token.team.as_deref(), token.app.as_deref());
-    token.role.map_or_else(|| "all roles of its owner".to_owned(), limit)
 }
 
 async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) -> Result<()> {

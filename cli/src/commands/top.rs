@@ -5,10 +5,11 @@ use std::time::Duration;
 use controller_api::{AppMetrics, HostMetrics, ProcessMetrics};
 use kit_terminal::Table;
 
-use super::metrics::{failed, size};
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::metrics_failed;
 use crate::error::{Error, Result};
+use crate::render::size;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// Moves the cursor to the top left corner and clears the screen.
@@ -78,7 +79,7 @@ async fn fetch(args: &Args, controller: &Controller, app: &str) -> Result<Usage>
         (false, true) => controller.all_app_metrics().await.map(Usage::Apps),
         (false, false) => controller.app_metrics(app).await.map(Usage::App),
     };
-    usage.map_err(failed)
+    usage.map_err(metrics_failed)
 }
 
 /// As many lines as fit into the terminal.

@@ -3,12 +3,13 @@
 use controller_api::NewTrustRule;
 use kit_terminal::Table;
 
-use super::sso::explain;
+use crate::account::{default_audience, explain_sso};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
 use crate::target::Target;
+use crate::variables::key_value;
 
 const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
 
@@ -61,11 +62,7 @@ struct Rule {
 }
 
 fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
-    super::key_value(text).ok_or("expected NAME=VALUE")
-}
-
-pub(super) fn default_audience(cluster: &Cluster) -> String {
-    cluster.controller_url.trim_end_matches('/').to_owned()
+    key_value(text).ok_or("expected NAME=VALUE")
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -79,7 +76,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             Err(error) => Err(error.into()),
         },
     };
-    explain(result, &controller, "trust").await
+    explain_sso(result, &controller, "trust").await
 }
 
 async fn add(rule: Rule, cluster: &Cluster, app: &str, context: &mut Context<'_>) -> Result<()> {

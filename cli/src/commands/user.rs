@@ -7,8 +7,8 @@ mod own;
 use controller_api::Role;
 use kit_terminal::Table;
 
-use super::account::credentials::Credentials;
-use super::account::{self, describe_grant};
+use crate::account::credentials::Credentials;
+use crate::account::{self, describe_grant};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -6,8 +6,7 @@ mod moves;
 mod shared;
 
 use controller_api::{
-    ProcessCounts, Release, SharedVolume, Volume, VolumeError, VolumeState, check_volume_name,
-    parse_volume_size,
+    SharedVolume, Volume, VolumeError, VolumeState, check_volume_name, parse_volume_size,
 };
 
 use crate::connection::Controller;
@@ -150,36 +149,11 @@ async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>> {
 }
 
 fn too_old() -> Error {
-    Error::msg("this cluster's version does not keep the volumes of deleted apps")
-        .hint("run `flynn-host update`")
+    Error::unsupported("keeping the volumes of deleted apps")
 }
 
 impl From<VolumeError> for Error {
     fn from(error: VolumeError) -> Self {
         error.hint.into_iter().fold(Self::msg(error.message), Self::hint)
-    }
-}
-
-/// The notice for scaling a process type with volumes to more than one job.
-pub fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
-    let several = counts.iter().filter(|(_, count)| **count > 1);
-    let mut with_volumes = several.filter_map(|(name, _)| {
-        Some((name, release.processes.get(name)?.per_job_volumes().next()?))
-    });
-    let (process_type, path) = with_volumes.next()?;
-    Some(format!("Each {process_type} job has its own volume at {path}: they share no files."))
-}
-
-/// Warns that a one-off job does not get the volumes that belong to single jobs. It never fails the command.
-pub(super) async fn warn_if_not_shared(
-    controller: &Controller,
-    app: &str,
-    command: &str,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let release = super::deploy::current(controller, app).await.ok().flatten().unwrap_or_default();
-    match controller_api::missing_volumes_warning(&release, command) {
-        Some(warning) => context.stderr(format!("warning: {warning}")),
-        None => Ok(()),
     }
 }

@@ -3,7 +3,7 @@
 use controller_api::Role;
 use kit_terminal::Table;
 
-use super::account::{describe_grant, explain, role_on, time};
+use crate::account::{describe_grant, explain, role_on, time};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::RcError;

@@ -148,8 +148,8 @@ async fn mistakes_and_older_clusters_get_clear_errors() {
             "-a shop backup restore --identity AGE-SECRET-KEY-1X",
             "could not read the file of --identity",
         ),
-        ("-a shop backup restore", "this cluster's version cannot restore single apps"),
-        ("backup restores", "this cluster's version cannot restore single apps"),
+        ("-a shop backup restore", "this cluster's version does not support restoring single apps"),
+        ("backup restores", "this cluster's version does not support restoring single apps"),
     ] {
         let output = user.flynn(words).await;
         assert!(output.status == 1 && output.err.contains(error), "{words}: {output:?}");

@@ -120,8 +120,10 @@ async fn the_controller_learns_whether_a_backup_was_stored() {
 async fn the_schedule_is_shown_with_its_failures() {
     let controller = Controller::start().await;
     let user = TestUser::with(&controller);
-    let old =
-        ["2| error: this cluster does not support backup schedules", "2| hint: update the cluster"];
+    let old = [
+        "2| error: this cluster's version does not support backup schedules",
+        "2| hint: update the cluster with `flynn-host update`",
+    ];
     TestUser::check(&user.flynn("cluster backup schedule").await, 1, &old);
     let drill = json!({ "id": A, "state": "failed", "error": "no rows" });
     let schedule = json!({ "settings": { "location": "s3://b/p" }, "last_drill": drill });

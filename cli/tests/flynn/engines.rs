@@ -356,11 +356,8 @@ async fn commands_that_cannot_work_name_the_next_step() {
         404,
         "",
     );
-    demo.fails(
-        "-a demo redis info",
-        "does not support this command\nhint: run `flynn-host update`",
-    )
-    .await;
+    demo.fails("-a demo redis info", "does not support this command\nhint: update the cluster")
+        .await;
     demo.fails("-a demo redis tunnel", "does not support this command").await;
     assert_eq!(demo.release("demo").await["number"], 3);
 }

@@ -89,9 +89,13 @@ async fn an_old_controller_is_an_error() {
     let user = TestUser::with(&controller);
     controller.answer("GET /apps/shop", r#"{"name":"shop"}"#);
     for (command, feature) in [("--since 2h", "log searches"), ("router on", "router lines")] {
-        let error = format!("2| error: this cluster is too old for {feature}");
+        let error = format!("2| error: this cluster's version does not support {feature}");
         let done = user.flynn(&format!("-a shop log {command}")).await;
-        TestUser::check(&done, 1, &[&error, "2| hint: update the cluster"]);
+        TestUser::check(
+            &done,
+            1,
+            &[&error, "2| hint: update the cluster with `flynn-host update`"],
+        );
     }
 }
 

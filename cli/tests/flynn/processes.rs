@@ -22,7 +22,7 @@ async fn restart_names_its_jobs_and_verifies_that_they_stopped() {
     for part in ["warning: web is unavailable\n", "error: web.1 was not restarted"] {
         assert!(output.status == 1 && output.err.contains(part), "{output:?}");
     }
-    demo.fails("-a demo restart", "error: the cluster does not support this command").await;
+    demo.fails("-a demo restart", "version does not support this command").await;
 }
 
 #[tokio::test]

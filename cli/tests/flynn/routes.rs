@@ -215,7 +215,10 @@ async fn maintenance_mode_is_shown_and_switched() {
     let demo = start().await;
     demo.add_route("demo", "a.test", json!({})).await;
     demo.proxy.lack_once("GET /apps/demo/maintenance");
-    let old = ["2| error: this cluster has no maintenance mode", "2| hint: update the cluster"];
+    let old = [
+        "2| error: this cluster's version does not support maintenance mode",
+        "2| hint: update the cluster with `flynn-host update`",
+    ];
     demo.check("-a demo maintenance", 1, &old).await;
     let from_stdin = "-a demo maintenance on --page -";
     for page in [String::new(), "x".repeat(64 * 1024 + 1)] {

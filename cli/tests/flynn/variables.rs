@@ -93,7 +93,7 @@ async fn an_older_controller_is_told_apart_from_a_missing_app() {
     controller.lack_once("PATCH /apps/shop/env");
     let lines = [
         "2| error: this cluster's version does not support this command",
-        "2| hint: run `flynn-host update`, or use the cluster's own version of `flynn`",
+        "2| hint: update the cluster with `flynn-host update`",
     ];
     TestUser::check(&TestUser::with(&controller).flynn("-a shop env set A=1").await, 1, &lines);
     let output = TestUser::of(&cluster).flynn("-a nope env set A=1").await;

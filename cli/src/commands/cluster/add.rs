@@ -1,14 +1,9 @@
 //! `flynn cluster add`: saves a cluster in the config file and configures git to push to it.
 
-use std::ffi::OsString;
-use std::path::{MAIN_SEPARATOR, PathBuf};
-
-use kit_http::ClientError;
-
-use crate::connection::connect;
 use crate::context::Context;
-use crate::error::{Error, Result, is_unauthorized};
-use crate::rc::{Cluster, replace_file};
+use crate::error::Result;
+use crate::git::setup::configure_git;
+use crate::rc::Cluster;
 
 /// Arguments of `cluster add`.
 #[derive(Debug, clap::Args)]
@@ -41,9 +36,6 @@ pub struct Args {
     /// Cluster key, or a token
     key: String,
 }
-
-/// Maximum size of the CA certificate.
-const MAX_CA: usize = 1 << 20;
 
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (force, wants_default) = (args.force, args.default);
@@ -78,76 +70,4 @@ impl Args {
             key: self.key,
         }
     }
-}
-
-/// Configures git to trust the cluster's CA and to use `flynn` as its credential helper.
-pub(in crate::commands) async fn configure_git(
-    cluster: &Cluster,
-    context: &Context<'_>,
-) -> Result<()> {
-    ca_path_for_git(cluster, context)?;
-    let pem = connect(cluster)?.ca_cert().await.map_err(|error| explain(error, cluster))?;
-    trust_in_git(cluster, &pem, context)
-}
-
-/// Where the CA certificate is stored. Fails if git cannot be configured.
-fn ca_path_for_git(cluster: &Cluster, context: &Context<'_>) -> Result<PathBuf> {
-    context.environment.git().check_installed()?;
-    let path = context.environment.ca_path(&cluster.name);
-    path.ok_or_else(|| Error::msg("could not configure git: HOME is not set").hint("use --no-git"))
-}
-
-/// [`configure_git`] with a CA certificate that the caller has.
-pub(in crate::commands) fn trust_in_git(
-    cluster: &Cluster,
-    pem: &[u8],
-    context: &Context<'_>,
-) -> Result<()> {
-    let (git, path) = (context.environment.git(), ca_path_for_git(cluster, context)?);
-    if pem.len() > MAX_CA {
-        return Err(Error::msg("the cluster's CA certificate is larger than 1 MiB"));
-    }
-    let directory = super::ca_directory(&path);
-    let written = std::fs::create_dir_all(&directory);
-    written
-        .and_then(|()| replace_file(&path, pem))
-        .and_then(|()| replace_file(&directory.join("ca.pem"), pem))
-        .map_err(Error::io(format!("could not write {}", path.display())))?;
-    git.set_global(&format!("http.{}.sslCAInfo", cluster.git_url), path.as_os_str())?;
-    // A machine-wide GIT_SSL_CAINFO overrides the setting above, but not this one.
-    git.set_global(&format!("http.{}.sslCAPath", cluster.git_url), directory.as_os_str())?;
-    if cfg!(windows) {
-        // With the Schannel backend, git ignores the file by default. The cluster's CA has no revocation list.
-        for (key, value) in [("schannelUseSSLCAInfo", "true"), ("schannelCheckRevoke", "false")] {
-            git.set_global(&format!("http.{}.{key}", cluster.git_url), value.as_ref())?;
-        }
-    }
-    let mut helper = quoted(context.environment.program.as_os_str());
-    helper.push(" git-credentials");
-    let key = format!("credential.{}.helper", cluster.git_url);
-    if cfg!(target_os = "linux") {
-        return Ok(git.set_global(&key, &helper)?);
-    }
-    // An empty value turns off the helper that git is installed with, which would prompt or return an old key.
-    git.set_global(&key, "".as_ref())?;
-    Ok(git.add_global(&key, &helper)?)
-}
-
-fn explain(error: ClientError, cluster: &Cluster) -> Error {
-    if !is_unauthorized(&error) || cluster.has_token() {
-        return error.into();
-    }
-    Error::msg(format!("{} rejected the key, so the cluster was not added", cluster.controller_url))
-        .hint("copy the whole `flynn cluster add` command that the installation printed; the key is its last word")
-}
-
-/// git runs the helper through a shell, so special characters must be quoted. A quoted path needs `!`, or git
-/// takes it for the name of one of its own helpers.
-pub fn quoted(program: &std::ffi::OsStr) -> OsString {
-    let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"/._-+".contains(byte);
-    if program.as_encoded_bytes().iter().all(plain) {
-        return program.to_owned();
-    }
-    let path = program.to_string_lossy().replace(MAIN_SEPARATOR, "/");
-    OsString::from(format!("!'{}'", path.replace('\'', "'\\''")))
 }

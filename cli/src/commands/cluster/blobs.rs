@@ -117,9 +117,5 @@ fn size(bytes: u64) -> String {
 }
 
 fn failed(error: ClientError) -> Error {
-    if error.is_not_found() {
-        return Error::msg("this cluster's version does not support buckets for blobs")
-            .hint("run `flynn-host update`");
-    }
-    Error::from(error).plain()
+    Error::requiring("buckets for blobs", error)
 }

@@ -1,8 +1,8 @@
 //! `flynn cluster egress`: the private networks that drains, alerts and metrics may be sent to.
 
-use crate::commands::drain::failed;
 use crate::context::Context;
 use crate::error::Result;
+use crate::error::requests::drain_failed;
 
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -36,18 +36,18 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     match args.action {
         None => {
-            let networks = controller.egress_networks().await.map_err(failed)?;
+            let networks = controller.egress_networks().await.map_err(drain_failed)?;
             if args.json {
                 return context.json(&networks);
             }
             networks.iter().try_for_each(|allowed| context.stdout(&allowed.network))
         }
         Some(Action::Allow { network }) => {
-            let allowed = controller.allow_egress_network(&network).await.map_err(failed)?;
+            let allowed = controller.allow_egress_network(&network).await.map_err(drain_failed)?;
             context.stderr(format!("Allowed {}.", allowed.network))
         }
         Some(Action::Remove { network }) => {
-            controller.remove_egress_network(&network).await.map_err(failed)?;
+            controller.remove_egress_network(&network).await.map_err(drain_failed)?;
             context.stderr(format!("Removed {network} from the allowed networks."))
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use controller_api::{EncryptionState, EncryptionStatus};
 use kit_http::ClientError;
 
-use crate::commands::info::needs_update;
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -6,7 +6,7 @@ use controller_api::{
 use kit_terminal::Table;
 use sha2::{Digest as _, Sha256};
 
-use crate::commands::account::{explain, parse_lifetime};
+use crate::account::{explain, parse_lifetime};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;

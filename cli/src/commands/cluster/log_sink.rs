@@ -4,8 +4,8 @@ use controller_api::Sink;
 use kit_terminal::Table;
 use serde_json::{Value, json};
 
-use crate::commands::drain::failed;
 use crate::context::Context;
+use crate::error::requests::drain_failed;
 use crate::error::{Error, Result};
 
 const FORMATS: [&str; 3] = ["rfc6587", "newline", "prefixed_newline"];
@@ -55,7 +55,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     match args.action {
         None => {
-            let sinks = controller.sinks().await.map_err(failed)?;
+            let sinks = controller.sinks().await.map_err(drain_failed)?;
             if args.json {
                 return context.json(&sinks);
             }
@@ -67,11 +67,11 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Add(add)) => {
             let sink = Sink { config: Some(config(&add)?), kind: add.kind, ..Sink::default() };
-            let sink = controller.create_sink(&sink).await.map_err(failed)?;
+            let sink = controller.create_sink(&sink).await.map_err(drain_failed)?;
             context.stderr(format!("Created sink {}.", sink.id))
         }
         Some(Action::Remove { id }) => {
-            let sink = controller.delete_sink(&id).await.map_err(failed)?;
+            let sink = controller.delete_sink(&id).await.map_err(drain_failed)?;
             context.stderr(format!("Deleted sink {}.", sink.id))
         }
     }

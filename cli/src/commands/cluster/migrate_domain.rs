@@ -6,10 +6,10 @@ use controller_api::{
     ClientError, ClusterCertificate, DomainMigration, DomainName, DomainStatus, PrivateKeyPem,
 };
 
-use super::add::configure_git;
 use crate::connection::{Controller, connect, is_missing};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::git::setup::configure_git;
 use crate::rc::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -43,8 +43,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let domain = DomainName::parse(&args.domain).map_or(args.domain.clone(), String::from);
     let tls_cert = read_certificate(&args, context)?;
     let status = controller.domain().await.map_err(|error| match is_missing(&error) {
-        true => Error::msg("this cluster's version cannot migrate its domain")
-            .hint("run `flynn-host update` on one of its hosts"),
+        true => Error::unsupported("migrating its domain"),
         false => error.into(),
     })?;
     let is_running = status.migrating_to.as_ref() == Some(&domain) && status.error.is_none();

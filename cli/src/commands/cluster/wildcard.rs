@@ -6,7 +6,7 @@ use controller_api::{
     DNS_CLOUDFLARE, DNS_RFC2136, DnsProviderSettings, Timestamp, WildcardCertificate,
     WildcardStatus,
 };
-use kit_http::{ClientError, ErrorCode};
+use kit_http::ClientError;
 use kit_terminal::Table;
 
 use crate::connection::Controller;
@@ -119,9 +119,5 @@ fn describe(status: &WildcardStatus) -> Table {
 }
 
 fn failed(error: ClientError) -> Error {
-    if error.is_not_found() && error.api_code() != Some(ErrorCode::ObjectNotFound) {
-        return Error::msg("this cluster does not support wildcard certificates")
-            .hint("update the cluster");
-    }
-    if crate::error::is_unauthorized(&error) { error.into() } else { Error::from(error).plain() }
+    Error::requiring("wildcard certificates", error)
 }

@@ -2,12 +2,11 @@
 
 use controller_api::{App, ComposeLink, ComposeSource, GitSource, NewBuild};
 
-use super::apply::RunArgs;
-use super::failed;
-use super::project::normal_name;
-use crate::commands::build;
+use crate::compose::apply::RunArgs;
+use crate::compose::{failed, normal_name};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::deploy::build;
 use crate::error::{Error, Result};
 
 /// `flynn compose link`

@@ -3,11 +3,11 @@
 use clap::Parser;
 use controller_api::{ComposeGoal, ComposeSelection, ComposeService};
 
-use super::apply::Change;
 use super::status;
-use crate::commands::{exec, restart, run};
+use crate::compose::apply::Change;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::{exec, restart, run};
 
 /// Docker's options for input, which scripts pass routinely.
 #[derive(Debug, clap::Args)]

@@ -4,10 +4,10 @@ use std::path::{Component, Path, PathBuf};
 
 use compose_client::Directory;
 use compose_file::DEFAULT_FILES;
-use controller_api::{ComposeRequest, ComposeSource, valid_app_name};
+use controller_api::{ComposeRequest, ComposeSource};
 
-use super::UpdateArgs;
-use super::apply::Change;
+use crate::compose::apply::Change;
+use crate::compose::{UpdateArgs, normal_name};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
 
@@ -110,16 +110,6 @@ pub(super) fn given_name(
 ) -> Result<Option<String>> {
     let variable = environment.variables.get("COMPOSE_PROJECT_NAME").filter(|it| !it.is_empty());
     option.or(variable.map(String::as_str)).map(normal_name).transpose()
-}
-
-/// Docker's project names may have underscores, and those of directories anything.
-pub(in crate::commands) fn normal_name(name: &str) -> Result<String> {
-    let valid = valid_app_name(name);
-    if valid.is_empty() {
-        return Err(Error::msg(format!("invalid project name {name:?}"))
-            .hint("name the project with -p, using lowercase letters, digits and dashes"));
-    }
-    Ok(valid)
 }
 
 /// The nearest directory with a compose file, from the working directory upwards.

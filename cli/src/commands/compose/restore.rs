@@ -3,7 +3,7 @@
 use controller_api::DeletedComposeProject;
 use kit_terminal::Table;
 
-use super::{apply, failed, too_old_to};
+use crate::compose::{apply, failed, too_old_to};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};

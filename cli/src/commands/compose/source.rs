@@ -2,7 +2,7 @@
 
 use controller_api::{ComposeSource, SourceDifference};
 
-use super::{found, too_old_to};
+use crate::compose::{found, too_old_to};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};

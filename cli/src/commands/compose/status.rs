@@ -5,11 +5,11 @@ use controller_api::{
 };
 use kit_terminal::Table;
 
-use super::{apply, failed, found};
-use crate::commands::log::merged;
+use crate::compose::{apply, failed, found};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::logs::merged;
 use crate::render::ago;
 
 #[derive(Debug, clap::Args)]

@@ -1,15 +1,12 @@
 //! The tables of schedules and runs.
 
-use controller_api::{Run, Schedule, Timestamp, short_id};
+use controller_api::{Run, Schedule, short_id};
 use kit_terminal::Table;
 
+use crate::account::time;
 use crate::context::Context;
 use crate::error::Result;
 use crate::render::{ago, go_duration};
-
-pub(crate) fn time(at: Timestamp) -> String {
-    at.0.format("%F %R UTC").to_string()
-}
 
 pub(super) fn schedules(schedules: &[Schedule], context: &mut Context<'_>) -> Result<()> {
     let header = ["ID", "SCHEDULE", "TIME ZONE", "SOURCE", "NEXT RUN", "LAST RUN", "COMMAND"];

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use controller_api::{ClientError, EnvChange, SharedEnvChange, SharedVariable, SharedVariableUse};
 use kit_terminal::Table;
 
-use crate::commands::deploy;
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::deploy;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]

@@ -9,14 +9,14 @@ use kit_artifact::{ImageManifest, entrypoint_for};
 use kit_oci::{DEFAULT_PATH, Empty, ImageConfig, RunConfig};
 use tempfile::TempDir;
 
+use crate::archive::{export, manifest_of};
 use crate::attached::{self, Ends, Output, Source};
-use crate::commands::archive::manifest_of;
-use crate::commands::deploy;
 use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{LayerFile, Registry, cluster_platform, write_archive};
-use crate::role;
+use crate::variables::key_value;
+use crate::{deploy, role};
 
 /// The port of processes that do not specify one.
 const DEFAULT_PORT: u16 = 8080;
@@ -44,7 +44,7 @@ pub(super) async fn export(
     let release = deploy::current(&controller, &app).await?;
     let nothing = || Error::msg(format!("{app} has no code to export")).hint("deploy it first");
     let mut release = release.filter(|it| !it.artifacts.is_empty()).ok_or_else(nothing)?;
-    super::leave_out_write_only(&mut release, context)?;
+    export::leave_out_write_only(&mut release, context)?;
     let (name, process) = select_process(&release, process_type)?;
     warn_of_mounts(&release, process, context)?;
     let directory =
@@ -178,7 +178,7 @@ pub fn slug_config(manifests: &[ImageManifest], process_type: &str) -> ImageConf
 pub fn configure(config: &mut RunConfig, release: &Release, process: &ProcessType) {
     let mut env: BTreeMap<String, String> =
         BTreeMap::from([("PATH".to_owned(), DEFAULT_PATH.to_owned())]);
-    env.extend(config.env.iter().filter_map(|pair| crate::commands::key_value(pair)));
+    env.extend(config.env.iter().filter_map(|pair| key_value(pair)));
     env.extend(release.env.clone());
     env.extend(process.env.clone());
     if let Some(port) = process.ports.first() {

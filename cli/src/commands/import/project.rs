@@ -8,9 +8,11 @@ use controller_api::{
 };
 
 use super::{Args, Import, Shared};
-use crate::commands::archive::resources::Resources;
-use crate::commands::archive::{self, Parts, Project};
-use crate::commands::{compose, create};
+use crate::app;
+use crate::archive::resources::Resources;
+use crate::archive::{self, Parts, Project};
+
+use crate::compose::{self, apply};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -48,7 +50,7 @@ pub(super) async fn run(
             Error::msg(format!("the project {name} exists")).hint("choose another name with -n")
         );
     }
-    let team = create::checked_team(&controller, args.team.clone()).await?;
+    let team = app::checked_team(&controller, args.team.clone()).await?;
     let request = ComposeImport { team, definition: project.definition };
     let created = controller.import_compose(&name, &request).await;
     created.map_err(compose::too_old_to("import projects"))?;
@@ -58,7 +60,7 @@ pub(super) async fn run(
             "{name} is incomplete. To remove it: flynn compose -p {name} down --volumes"
         ))?;
     }
-    compose::apply::follow(&controller, filled?, context).await?;
+    apply::follow(&controller, filled?, context).await?;
     context.stdout(format!("Imported the project {name}"))
 }
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use super::Args;
 use super::ssh::{Facts, Ssh};
-use crate::commands::cluster::add::trust_in_git;
 use crate::connection::connect;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::git::setup::trust_in_git;
 use crate::rc::Cluster;
 
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(15);

@@ -1,9 +1,9 @@
 //! `flynn log router`: shows and switches an app's router lines.
 
 use super::supported;
-use crate::commands::route::confirmed;
 use crate::context::Context;
 use crate::error::Result;
+use crate::error::requests::confirmed;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {

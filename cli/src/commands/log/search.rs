@@ -4,10 +4,11 @@ use chrono::{SecondsFormat, Utc};
 use controller_api::{LogLine, LogSearchEvent};
 use kit_http::SseError;
 
-use super::{Args, LogStream, Message, supported};
+use super::{Args, LogStream, supported};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::logs::Message;
 
 impl Args {
     /// Like `-f` alone, `-f --grep` shows only new lines.

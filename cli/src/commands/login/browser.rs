@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use controller_api::{IssuedToken, LoginRedemption};
 
-use crate::commands::info::needs_update;
-use crate::commands::open::print_and_open;
+use crate::browser::print_and_open;
 use crate::connection::{Controller, is_missing};
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result, is_unauthorized};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use http::header::AUTHORIZATION;
 use kit_http::{Client, Proxy, Request, encode_component};
 use serde::Deserialize;
 
-use crate::commands::trust::default_audience;
+use crate::account::default_audience;
 use crate::connection::{connect, public_trust};
 use crate::context::Context;
 use crate::error::{Error, Result};

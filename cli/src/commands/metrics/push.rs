@@ -5,10 +5,10 @@ use std::time::Duration;
 use controller_api::{MetricsPush, MetricsPushSettings, Temporality, Timestamp};
 use kit_terminal::Table;
 
-use super::failed;
-use crate::commands::drain::read_url_and_headers;
 use crate::context::Context;
 use crate::error::Result;
+use crate::error::requests::metrics_failed;
+use crate::receiver::read_url_and_headers;
 use crate::render::{ago, parse_seconds};
 
 #[derive(Debug, clap::Args)]
@@ -50,9 +50,10 @@ struct Set {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let push = match args.action {
-        None => controller.metrics_push().await.map_err(failed)?,
+        None => controller.metrics_push().await.map_err(metrics_failed)?,
         Some(Action::Set(set)) => {
-            let push = controller.set_metrics_push(&read(set, context)?).await.map_err(failed)?;
+            let push =
+                controller.set_metrics_push(&read(set, context)?).await.map_err(metrics_failed)?;
             if args.json {
                 return context.json(&push);
             }
@@ -62,7 +63,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             ));
         }
         Some(Action::Remove) => {
-            controller.remove_metrics_push().await.map_err(failed)?;
+            controller.remove_metrics_push().await.map_err(metrics_failed)?;
             return context.stderr("Stopped pushing metrics.");
         }
     };

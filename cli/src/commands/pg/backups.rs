@@ -13,13 +13,13 @@ use kit_terminal::Table;
 use kit_units::format_size;
 use tokio::time::{Instant, sleep};
 
-use super::{PROVIDER, fork};
-use crate::commands::database::all_databases;
-use crate::commands::deploy;
+use super::fork;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::database::all_databases;
+use crate::database::postgres::PROVIDER;
 use crate::error::{Error, Result};
-use crate::role;
+use crate::{deploy, role};
 
 const APP: &str = "postgres-backup";
 const PROCESS: &str = "backup";
@@ -254,10 +254,7 @@ async fn wait_for_archiving(controller: &Controller, is_encrypted: bool) -> Resu
             } else if is_encrypted && !backups.encrypted {
                 // The previous job may still respond.
                 if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
-                    return Err(Error::msg(
-                        "this cluster's version does not encrypt continuous backups",
-                    )
-                    .hint("run `flynn-host update`"));
+                    return Err(Error::unsupported("encrypted continuous backups"));
                 }
             } else if backups.archived_until.is_some() {
                 return Ok(());
@@ -299,8 +296,7 @@ async fn release(controller: &Controller) -> Result<Release> {
     match optional(controller.app_release(APP).await)? {
         Some(release) => Ok(release),
         None if role::is_cluster_admin(controller).await? => {
-            Err(Error::msg("this cluster's version does not support continuous backups")
-                .hint("run `flynn-host update`"))
+            Err(Error::unsupported("continuous backups"))
         }
         None => Err(Error::msg("changing the backups requires the role cluster-admin")),
     }

@@ -3,14 +3,16 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use controller_api::resource_variables::Vars;
 use controller_api::{
     DatabaseRestoreRequest, DeploymentStatus, OperationKind, OperationRequest, Timestamp,
 };
 
-use super::{Database, ENGINE, PROVIDER, Vars, backups, names};
-use crate::commands::database::{current_env, fork};
+use super::backups;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::database::postgres::{Database, PROVIDER, names};
+use crate::database::{POSTGRES, current_env, fork};
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -30,11 +32,11 @@ pub(super) struct Args {
 
 pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let Some(at) = args.at else {
-        return fork::run(&ENGINE, (&args.from, db), args.yes, context).await;
+        return fork::run(&POSTGRES, (&args.from, db), args.yes, context).await;
     };
     let controller = context.controller()?;
     let source_env = current_env(&controller, &args.from).await?;
-    let name = ENGINE.name(&controller, &args.from, &source_env, db).await?;
+    let name = POSTGRES.name(&controller, &args.from, &source_env, db).await?;
     backups::require_enabled(&controller).await?;
     let mut from = database_at(&controller, &args.from, name.as_deref(), at).await?;
     let request = OperationRequest {
@@ -43,7 +45,7 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
         name,
         ..OperationRequest::new(OperationKind::Recover, PROVIDER)
     };
-    fork::switch(&ENGINE, &request, args.yes, context).await
+    fork::switch(&POSTGRES, &request, args.yes, context).await
 }
 
 /// The database that an app used at the given time. After a restore, it differs from the current one.
@@ -63,7 +65,7 @@ pub(super) async fn database_at(
         Some(id) => optional(controller.release(&id).await)?,
         None => None,
     };
-    let name = ENGINE.name(controller, app, &current_env(controller, app).await?, db).await?;
+    let name = POSTGRES.name(controller, app, &current_env(controller, app).await?, db).await?;
     match release.and_then(|release| names::variables(&release.env, name.as_deref())) {
         Some(vars) => Database::from_vars(controller, app, &vars).await,
         None => Database::for_app(controller, app, db).await,

@@ -5,9 +5,9 @@ use std::time::Duration;
 use controller_api::{RedisSettings, RedisSettingsChange};
 use kit_units::{Bytes, parse_binary_size};
 
-use super::ENGINE;
-use crate::commands::database::{Attached, request_failed};
 use crate::context::Context;
+use crate::database::{Attached, REDIS};
+use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,7 +29,7 @@ pub(super) struct Args {
 }
 
 pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
-    let Attached { controller, app, id, .. } = Attached::find(&ENGINE, db, context).await?;
+    let Attached { controller, app, id, .. } = Attached::find(&REDIS, db, context).await?;
     let change = RedisSettingsChange {
         maxmemory_policy: args.policy,
         keyspace_events: args.keyspace_events,

@@ -7,11 +7,11 @@ use kit_ids::ReleaseId;
 use kit_terminal::Table;
 
 use super::secrets;
-use crate::commands::archive::Lossless;
-use crate::commands::{deploy, release_id};
 use crate::connection::optional;
 use crate::context::Context;
+use crate::deploy::{self, release_id};
 use crate::error::Result;
+use crate::lossless::Lossless;
 use crate::render::ago;
 
 /// Length of an abbreviated commit hash.

@@ -4,7 +4,7 @@
 use controller_api::Release;
 use serde_json::Value;
 
-use crate::commands::archive::Lossless;
+use crate::lossless::Lossless;
 
 pub fn merged(
     base: &Lossless<Release>,

@@ -6,9 +6,9 @@ use controller_api::{EventFilter, EventType, Release, ReleaseDeletionEvent, pars
 use kit_ids::ReleaseId;
 use tokio::time::Instant;
 
-use crate::commands::deploy;
 use crate::connection::Events;
 use crate::context::Context;
+use crate::deploy;
 use crate::error::{Error, Result};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,10 +3,10 @@
 use controller_api::{Deployment, Release, RollbackPreview, VariableEffect, managed_variables};
 use kit_terminal::Table;
 
-use crate::commands::database::request_failed;
-use crate::commands::{deploy, release_id};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::deploy::{self, release_id};
+use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
@@ -21,7 +21,7 @@ pub(super) struct Args {
     #[arg(long, conflicts_with = "yes")]
     reveal: bool,
     /// Release number (v12) or ID; defaults to the one that served before the current one
-    #[arg(value_parser = super::reference)]
+    #[arg(value_parser = deploy::reference)]
     id: Option<String>,
 }
 

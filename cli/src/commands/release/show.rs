@@ -4,11 +4,11 @@ use controller_api::{Release, parse_release_number};
 use kit_terminal::Table;
 
 use super::secrets;
-use crate::commands::archive::Lossless;
-use crate::commands::{deploy, release_id};
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::deploy::{self, release_id};
 use crate::error::{Error, NOT_FOUND, Result};
+use crate::lossless::Lossless;
 use crate::render::go_time;
 
 pub(super) async fn run(

@@ -3,19 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use controller_api::{Resource, ResourceUsage};
+use controller_api::{Resource, ResourceUsage, resource_variables as variables};
 use futures_util::future::join_all;
 use kit_terminal::Table;
 use kit_units::format_size;
 use tokio::time::timeout;
 
-use super::{id_of, provider_id, variables};
-use crate::commands::deploy;
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::database::resource::{id_of, provider_id};
 use crate::error::Result;
 use crate::render::ago;
-use crate::role;
+use crate::{deploy, role};
 
 /// How long the list waits for the size of a resource.
 const USAGE_TIMEOUT: Duration = Duration::from_secs(5);

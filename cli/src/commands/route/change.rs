@@ -3,9 +3,10 @@
 use controller_api::{HttpSettings, Route, RouteKind};
 
 use super::{domain, key_pair, lookup, managed, rewrite, service, settings, validity};
-use crate::commands::archive::Lossless;
+use crate::app;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::lossless::Lossless;
 
 /// Arguments of `route add`. Without a type, the route is an HTTP route.
 #[derive(Debug, clap::Args)]
@@ -194,7 +195,7 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
             context.stdout(format!("{id} listening on port {}", saved.port))?
         }
     }
-    crate::commands::info::warn_if_preview(&controller, &app, context).await?;
+    app::warn_if_preview(&controller, &app, context).await?;
     if let Some(rewrite) = rewrite {
         rewrite.wait(&controller, &app, &saved).await?;
     }

@@ -4,8 +4,8 @@ use controller_api::{DnsState, Route, RouteCheck, RouteKind};
 use kit_terminal::Table;
 
 use super::{lookup, managed, validity};
-use crate::commands::database::request_failed;
 use crate::context::Context;
+use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 pub(super) async fn run(name: Option<&str>, json: bool, context: &mut Context<'_>) -> Result<()> {

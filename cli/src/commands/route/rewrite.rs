@@ -4,6 +4,7 @@
 use controller_api::{RateLimit, Route};
 
 use crate::connection::Controller;
+use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
@@ -74,8 +75,7 @@ impl Flags {
         // Maintenance mode came with the same version.
         match controller.maintenance(app).await.map_err(Error::from) {
             Err(error) if error.is_missing() && !error.is_about_the_app() => {
-                Err(Error::msg("this cluster does not support --redirect-to and --strip-prefix")
-                    .hint("update the cluster"))
+                Err(Error::unsupported("--redirect-to and --strip-prefix"))
             }
             other => other.map(drop),
         }
@@ -101,7 +101,7 @@ impl Flags {
         if !self.rewrites() && !self.limits_rate() {
             return Ok(());
         }
-        super::confirmed("the route is saved", &controller.wait_for_routers(app).await?.unconfirmed)
+        confirmed("the route is saved", &controller.wait_for_routers(app).await?.unconfirmed)
     }
 }
 

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use controller_api::{Port, ProcessType, Route, service_name};
 
-use crate::commands::deploy;
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::deploy;
 use crate::error::{Error, Result};
 
 const WEB: &str = "web";

@@ -11,6 +11,7 @@ use kit_terminal::Table;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::policies;
 use crate::render::ago;
 
 /// The decisions that `--status` shows without `--json`.
@@ -167,24 +168,6 @@ fn print_warnings(process: &ProcessScaling, context: &mut Context<'_>) -> Result
     process.warnings.iter().try_for_each(|warning| context.stderr(format!("warning: {warning}")))
 }
 
-/// The policies for a note on stderr, whose failure must not fail the command.
-async fn policies(controller: &Controller, app: &str) -> Vec<ProcessScaling> {
-    controller.scaling(app).await.map(|scaling| scaling.processes).unwrap_or_default()
-}
-
-/// Explains why process types with a count have no jobs.
-pub(crate) async fn note_sleeping(
-    controller: &Controller,
-    app: &str,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    for process in policies(controller, app).await.iter().filter(|process| process.sleeping) {
-        let name = &process.process_type;
-        context.stderr(format!("{name} is sleeping, and starts at its next request."))?;
-    }
-    Ok(())
-}
-
 /// Warns that autoscaling will replace counts that were set manually.
 pub(super) async fn warn_if_autoscaled(
     controller: &Controller,
@@ -207,8 +190,7 @@ pub(super) async fn warn_if_autoscaled(
 fn failed(error: ClientError) -> Error {
     match Error::from(error) {
         error if error.is_missing() && !error.is_about_the_app() => {
-            Error::msg("this cluster's version does not support sleeping and autoscaling")
-                .hint("update the cluster with `flynn-host update`")
+            Error::unsupported("sleeping and autoscaling")
         }
         error => error,
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use controller_api::{Job, JobState, JobUuid, ProcessCounts, Release};
 use kit_ids::ReleaseId;
 
-use crate::commands::ps::{how_it_exited, shown_id};
+use crate::job::{how_it_exited, shown_id};
 
 /// The number of restarts from which a job is in a crash loop.
 const CRASH_LOOP: i32 = 2;

@@ -8,10 +8,10 @@ use controller_api::{
 use tokio::time::Instant;
 
 use super::progress::Progress;
-use crate::commands::ps::shown_id;
 use crate::connection::{Controller, Events, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::shown_id;
 
 /// How long to wait without progress, unless a job is starting or stopping.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@ use controller_api::{CatalogEntry, ComposeFile, Template};
 use kit_http::{Client, Request};
 use serde::de::DeserializeOwned;
 
-use crate::commands::compose::failed;
+use crate::compose::failed;
 use crate::connection::{Controller, public_trust};
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -3,7 +3,7 @@
 use controller_api::{Invitation, IssuedInvitation, NewInvitation, Role};
 use kit_terminal::Table;
 
-use crate::commands::account::{self, link, role_on, time};
+use crate::account::{self, link, role_on, time};
 use crate::connection::{Controller, works_without_pin};
 use crate::context::Context;
 use crate::error::{Error, Result};

@@ -4,11 +4,10 @@ use controller_api::{ClientError, OtherCredentials, Timestamp};
 use kit_terminal::Table;
 
 use super::invitations::purpose;
-use crate::commands::account::time;
-use crate::commands::info::needs_update;
-use crate::commands::token::rights;
+use crate::account::{rights, time};
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 pub(super) async fn run(

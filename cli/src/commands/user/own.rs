@@ -3,10 +3,10 @@
 use controller_api::{PasswordChange, PasswordProof, RecoveryCodes};
 
 use super::other_credentials;
-use crate::commands::account::credentials::Credentials;
-use crate::commands::info::needs_update;
+use crate::account::credentials::Credentials;
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Subcommand)]

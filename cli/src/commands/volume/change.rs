@@ -8,11 +8,11 @@ use kit_ids::ReleaseId;
 use kit_units::format_size;
 
 use super::existing;
-use crate::commands::{deploy, exec, info};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::error::requests::job_failed;
 use crate::error::{Error, Result};
-use crate::role;
+use crate::{app, deploy, role};
 
 pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let name = Name::parse(name)?;
@@ -41,7 +41,7 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
     context.stderr(
         "A volume is stored on one host and is not replicated. Its job always runs on that host.",
     )?;
-    info::warn_if_preview(&controller, &app, context).await
+    app::warn_if_preview(&controller, &app, context).await
 }
 
 pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) -> Result<()> {
@@ -65,7 +65,7 @@ pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) ->
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_volumes(&app, process_type, path, size.unsigned_abs()).await;
-    if resized.map_err(exec::explain)?.iter().any(|volume| volume.needs_restart) {
+    if resized.map_err(job_failed)?.iter().any(|volume| volume.needs_restart) {
         return context.stderr(format!(
             "Reserved {shown} for {name}. Its host cannot grow a mounted volume, so the next job gets the new size: \
              flynn -a {app} restart {process_type}"

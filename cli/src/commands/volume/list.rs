@@ -5,9 +5,9 @@ use kit_terminal::Table;
 use kit_units::format_size;
 
 use super::existing;
-use crate::commands::deploy;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::deploy;
 use crate::error::Result;
 
 /// Fills empty cells, because scripts count columns.

@@ -92,9 +92,8 @@ fn choose(volumes: &[Volume], app: &str, name: &str) -> Result<kit_ids::VolumeId
 }
 
 async fn moves_of(controller: &Controller, app: &str) -> Result<Vec<VolumeMove>> {
-    optional(controller.volume_moves(app).await)?.ok_or_else(|| {
-        Error::msg("this cluster's version cannot move volumes").hint("run `flynn-host update`")
-    })
+    optional(controller.volume_moves(app).await)?
+        .ok_or_else(|| Error::unsupported("moving volumes"))
 }
 
 /// Prints the steps until the move has finished.

@@ -5,11 +5,11 @@ use kit_units::format_size;
 
 use super::change::{change, kept_notice, unknown};
 use super::existing;
-use crate::commands::{deploy, exec, info};
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::job_failed;
 use crate::error::{Error, Result};
-use crate::role;
+use crate::{app, deploy, role};
 
 pub(super) async fn add(at: &str, wanted: SharedVolume, context: &mut Context<'_>) -> Result<()> {
     let at = VolumeName::parse(at)?;
@@ -20,8 +20,7 @@ pub(super) async fn add(at: &str, wanted: SharedVolume, context: &mut Context<'_
     let share = VolumesChange { share: [(at.path.clone(), wanted)].into(), ..Default::default() };
     let release = change(&controller, &app, &at, &share, context).await.map_err(|error| {
         if error.description().contains("unknown field `share`") {
-            Error::msg("this cluster's version cannot share volumes")
-                .hint("run `flynn-host update`")
+            Error::unsupported("shared volumes")
         } else {
             error
         }
@@ -36,7 +35,7 @@ pub(super) async fn add(at: &str, wanted: SharedVolume, context: &mut Context<'_
     context.stderr(
         "It is stored on one host and is not replicated. All jobs that use it run on that host.",
     )?;
-    info::warn_if_preview(&controller, &app, context).await
+    app::warn_if_preview(&controller, &app, context).await
 }
 
 async fn exists(controller: &Controller, app: &str, name: &str) -> Result<bool> {
@@ -58,7 +57,7 @@ pub(super) async fn resize(name: &str, size: i64, context: &mut Context<'_>) -> 
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_shared_volume(&app, name, size.unsigned_abs()).await;
-    if resized.map_err(exec::explain)?.iter().any(|volume| volume.needs_restart) {
+    if resized.map_err(job_failed)?.iter().any(|volume| volume.needs_restart) {
         return context.stderr(format!(
             "Reserved {shown} for {name}. Its host cannot grow a mounted volume: scale all process types that use it \
              to 0, and then up again."

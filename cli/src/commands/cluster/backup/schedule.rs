@@ -7,10 +7,11 @@ use controller_api::{
 use kit_storage::BUCKET_VARIABLES;
 use kit_terminal::Table;
 
-use crate::commands::cron::{time, wait_for};
+use crate::account::time;
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::wait::wait_for;
 use crate::render::ago;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -178,15 +179,11 @@ fn describe(run: &Run) -> String {
     format!("{}{when} (run {}){error}", run.state, short_id(&run.id))
 }
 
-/// A missing endpoint has no API error.
 fn failed(error: ClientError) -> Error {
-    match (error.is_not_found(), error.api().is_some()) {
-        (true, true) => Error::from(error)
+    if error.is_not_found() && error.api().is_some() {
+        return Error::from(error)
             .plain()
-            .hint("create one with `flynn cluster backup schedule --to s3://BUCKET/PREFIX`"),
-        (true, false) => {
-            Error::msg("this cluster does not support backup schedules").hint("update the cluster")
-        }
-        (false, _) => Error::from(error).plain(),
+            .hint("create one with `flynn cluster backup schedule --to s3://BUCKET/PREFIX`");
     }
+    Error::requiring("backup schedules", error)
 }

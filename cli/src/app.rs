@@ -1,0 +1,117 @@
+//! What several commands read, check and say about an app.
+
+use controller_api::{
+    AppInfo, Membership, ProcessCounts, Release, ResourceSummary, RouteKind, RouteSummary, Volume,
+};
+
+use crate::connection::{Controller, optional};
+use crate::context::Context;
+use crate::error::requests::needs_update;
+use crate::error::{Error, Result};
+use crate::rc::Cluster;
+use crate::{account, deploy};
+
+/// The value of `--team`, or an empty one for the controller's choice. An older controller would ignore it.
+pub(crate) async fn checked_team(controller: &Controller, team: Option<String>) -> Result<String> {
+    let Some(team) = team else { return Ok(String::new()) };
+    let found = controller.team(&team).await.map_err(Error::from);
+    Ok(account::explain(found, controller, "create --team").await?.name)
+}
+
+/// Explains an invalid name and suggests a valid one. The controller's message only quotes a regular expression.
+pub(crate) fn check_name(name: &str) -> Result<()> {
+    let valid = controller_api::valid_app_name(name);
+    if valid == name && !name.is_empty() {
+        return Ok(());
+    }
+    let error = Error::msg(format!(
+        "invalid app name {name:?}: expected lowercase letters and digits, with single dashes between them"
+    ));
+    Err(if valid.is_empty() { error } else { error.hint(format!("use {valid}")) })
+}
+
+/// The group's name with the app's short names.
+pub(crate) fn describe_group(Membership { name, names, .. }: &Membership) -> String {
+    if names.is_empty() { name.clone() } else { format!("{name}, as {}", names.join(", ")) }
+}
+
+/// Fails if the controller is too old for groups. It would also give a private app a route.
+pub(crate) async fn require_groups(controller: &Controller, command: &str) -> Result<()> {
+    optional(controller.groups().await)?.map(drop).ok_or_else(|| needs_update(command))
+}
+
+/// The app's summary; `None` if the controller is too old to have it.
+pub(crate) async fn summary(controller: &Controller, app: &str) -> Result<Option<AppInfo>> {
+    match controller.app_info(app).await.map_err(Error::from) {
+        Ok(info) => Ok(Some(info)),
+        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Warns whoever gives a preview something of lasting value, such as a volume or a domain.
+pub(crate) async fn warn_if_preview(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    // The change is made, so a failure here must not fail the command.
+    let Some(app) = controller.app(app).await.ok().filter(|app| app.is_preview()) else {
+        return Ok(());
+    };
+    let keep =
+        if app.is_fork_preview() { "" } else { " To keep it, rename it with `flynn rename`." };
+    context.stderr(format!(
+        "warning: {} is a preview, and is deleted when its pull request closes or is idle.{keep}",
+        app.name
+    ))
+}
+
+/// The URL of the first HTTP route. Whole domains that serve the app themselves come first.
+pub(crate) fn web_url(cluster: &Cluster, routes: &[RouteSummary]) -> Option<String> {
+    let http = routes.iter().filter(|route| route.kind == RouteKind::Http);
+    let route = http.min_by_key(|route| {
+        (route.domain.starts_with('*'), route.redirect_to.is_some(), !route.path.is_empty())
+    })?;
+    let RouteSummary { domain, path, .. } = route;
+    // A port in the cluster's domain is its HTTPS port.
+    Some(match cluster.git_host().and_then(|host| host.rsplit_once(':')) {
+        Some((_, port)) if route.port == 0 => format!("https://{domain}:{port}{path}"),
+        _ if route.has_certificate => format!("https://{route}"),
+        _ => format!("http://{route}"),
+    })
+}
+
+pub(crate) fn describe_resource(resource: &ResourceSummary) -> String {
+    format!("{} {}", resource.provider, resource.id.as_ref().map_or("", |id| id.as_str()))
+}
+
+pub(crate) fn describe_volume(volume: &Volume) -> String {
+    let host = volume.host_id.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
+    let state = if volume.decommissioned_at.is_some() { " (removed)" } else { "" };
+    format!("{}{host}{state}", volume.label())
+}
+
+/// The notice for scaling a process type with volumes to more than one job.
+pub fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
+    let several = counts.iter().filter(|(_, count)| **count > 1);
+    let mut with_volumes = several.filter_map(|(name, _)| {
+        Some((name, release.processes.get(name)?.per_job_volumes().next()?))
+    });
+    let (process_type, path) = with_volumes.next()?;
+    Some(format!("Each {process_type} job has its own volume at {path}: they share no files."))
+}
+
+/// Warns that a one-off job does not get the volumes that belong to single jobs. It never fails the command.
+pub(crate) async fn warn_if_not_shared(
+    controller: &Controller,
+    app: &str,
+    command: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let release = deploy::current(controller, app).await.ok().flatten().unwrap_or_default();
+    match controller_api::missing_volumes_warning(&release, command) {
+        Some(warning) => context.stderr(format!("warning: {warning}")),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,144 @@
+//! Collects an app into an archive, and writes the archive.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use controller_api::{App, Artifact, Release, Role, Route};
+use serde_json::Value;
+
+use super::{Files, Parts, is_stored, manifest_of, resources, routes};
+use crate::attached::Output;
+use crate::connection::{Controller, optional};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::lossless::Lossless;
+use crate::{archive, role};
+
+/// Everything of an app but its volumes. `databases` has the variables of those that are exported already.
+pub(crate) async fn collect(
+    controller: &Controller,
+    name: &str,
+    databases: &mut Vec<BTreeMap<String, String>>,
+    quiet: bool,
+    context: &mut Context<'_>,
+) -> Result<(App, Parts)> {
+    let app: Lossless<App> = controller.app_as(name).await?;
+    role::require(controller, name, Role::Deployer, "an export").await?;
+    let mut parts = Parts::new()?;
+    parts.add_json(archive::APP, &app)?;
+    let app = app.value;
+    let mut routes: Value = controller.app_routes_as(name).await?;
+    routes::remove_shared_keys(&mut routes);
+    parts.add_json(archive::ROUTES, &routes)?;
+    for route in serde_json::from_value::<Vec<Route>>(routes).unwrap_or_default() {
+        routes::warn_of_missing_secrets(&route, context)?;
+    }
+    if let Some(page) = optional(controller.maintenance(name).await)?.and_then(|it| it.page) {
+        parts.add_json(archive::MAINTENANCE_PAGE, &page)?;
+    }
+    let schedules = optional(controller.schedules(name).await)?.unwrap_or_default().into_iter();
+    let added: Vec<_> = schedules.filter(|it| !it.from_app_json).map(|it| it.settings).collect();
+    if !added.is_empty() {
+        parts.add_json(archive::SCHEDULES, &added)?;
+    }
+    let scaled = optional(controller.scaling(name).await)?.unwrap_or_default().processes;
+    let policies = BTreeMap::from_iter(scaled.into_iter().map(|it| (it.process_type, it.policy)));
+    if !policies.is_empty() {
+        parts.add_json(archive::SCALING, &policies)?;
+    }
+    let release: Option<Lossless<Release>> = optional(controller.app_release_as(name).await)?;
+    if let Some(mut release) = release {
+        let write_only = leave_out_write_only(&mut release.value, context)?;
+        if !write_only.is_empty() {
+            parts.add_json(archive::WRITE_ONLY, &write_only)?;
+        }
+        add_release(controller, name, &release, &mut parts, context).await?;
+        let (app_of, env) = ((controller, name), &release.value.env);
+        resources::export(app_of, env, databases, &mut parts, quiet, context).await?;
+    }
+    Ok((app, parts))
+}
+
+pub(crate) fn write(
+    parts: &Parts,
+    directory: &str,
+    file: Option<PathBuf>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let file = file.filter(|file| file.as_os_str() != "-");
+    let failed = || Error::io("cannot write the archive");
+    let Some(file) = file.map(|file| context.environment.directory.join(file)) else {
+        return parts.write(directory, context.streams.out).map_err(failed());
+    };
+    let mut output = Output::begin_private(&file)?;
+    parts.write(directory, &mut output).map_err(failed())?;
+    output.finish()
+}
+
+/// Fails if the export of an app or project has problems with volumes.
+pub(crate) fn check_volumes(problems: &[String], what: &str) -> Result<()> {
+    if problems.is_empty() {
+        return Ok(());
+    }
+    let message = format!("{}\nThe rest of the {what} was exported.", problems.join("\n"));
+    Err(Error::msg(message).hint(format!("use --no-volumes to export the {what} without volumes")))
+}
+
+/// A placeholder is of no use outside its app. Returns the names of the variables.
+pub(crate) fn leave_out_write_only(
+    release: &mut Release,
+    context: &mut Context<'_>,
+) -> Result<Vec<String>> {
+    let names = controller_api::write_only::unset_all(release);
+    if !names.is_empty() {
+        context.stderr(format!(
+            "warning: the export leaves out write-only variables and references to them: {}",
+            names.join(", ")
+        ))?;
+    }
+    Ok(names)
+}
+
+async fn add_release(
+    controller: &Controller,
+    app: &str,
+    exported: &Lossless<Release>,
+    parts: &mut Parts,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let release = &exported.value;
+    parts.add_json(archive::RELEASE, exported)?;
+    let mut artifacts: Vec<Lossless<Artifact>> = Vec::new();
+    for id in &release.artifacts {
+        artifacts.push(controller.artifact_as(id.as_str()).await?);
+    }
+    if !artifacts.is_empty() {
+        parts.add_json(archive::ARTIFACTS, &artifacts)?;
+    }
+    add_layers(controller, app, &artifacts, parts, context).await?;
+    let id = release.id.as_ref().map_or("", |id| id.as_str());
+    let formation: Option<Value> = optional(controller.formation_as(app, id).await)?;
+    if let Some(formation) = formation {
+        parts.add_json(archive::FORMATION, &formation)?;
+    }
+    Ok(())
+}
+
+async fn add_layers(
+    controller: &Controller,
+    app: &str,
+    artifacts: &[Lossless<Artifact>],
+    parts: &mut Parts,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    for artifact in artifacts.iter().map(|it| &it.value).filter(|artifact| is_stored(artifact)) {
+        let files = Files::new(controller, app).await?;
+        for layer in manifest_of(artifact)?.layers() {
+            let name = archive::layer_part(layer);
+            if !parts.has(&name) {
+                files.download(artifact, layer, &parts.add(&name), context).await?;
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,104 @@
+//! What `compose`, `template`, `import` and `backup` share about compose projects.
+
+pub(crate) mod apply;
+
+use controller_api::{ClientError, ComposeSource, valid_app_name};
+
+use self::apply::{ConsentArgs, Deletion};
+use crate::connection::Controller;
+use crate::error::{Error, Result};
+
+/// The options that projects and templates share.
+#[derive(Debug, clap::Args)]
+pub(crate) struct PlacementArgs {
+    /// The team that owns a new project (default: the only team of which you are an admin)
+    #[arg(long, value_name = "team")]
+    team: Option<String>,
+    /// Replace this database service with a managed database
+    #[arg(long, value_name = "service", value_delimiter = ',')]
+    managed: Vec<String>,
+}
+
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct UpdateArgs {
+    /// Pull and build all images again
+    #[arg(long, value_name = "policy", num_args = 0..=1, default_missing_value = "always", value_parser = ["always", "missing"])]
+    pull: Option<String>,
+    /// Delete the services that have left the project and have no data
+    #[arg(long)]
+    remove_orphans: bool,
+    /// With --remove-orphans, also delete those that have volumes or databases
+    #[arg(long, requires = "remove_orphans")]
+    volumes: bool,
+    #[command(flatten)]
+    pub(crate) consent: ConsentArgs,
+}
+
+impl UpdateArgs {
+    pub(crate) fn deletion(&self) -> Deletion {
+        match (self.remove_orphans, self.volumes) {
+            (false, _) => Deletion::Nothing,
+            (true, false) => Deletion::WithoutData,
+            (true, true) => Deletion::All,
+        }
+    }
+
+    pub(crate) fn pulls(&self) -> bool {
+        self.pull.as_deref() == Some("always")
+    }
+}
+
+impl PlacementArgs {
+    pub(crate) fn into_source(self) -> ComposeSource {
+        let (team, managed) = (self.team.unwrap_or_default(), self.managed.into_iter().collect());
+        ComposeSource { team, managed, ..ComposeSource::default() }
+    }
+}
+
+/// The error of a request about projects or templates. A missing endpoint has no kind of object.
+pub(crate) fn failed(error: ClientError) -> Error {
+    match error.missing_kind() {
+        Some(_) => error.into(),
+        None if error.is_not_found() => {
+            Error::msg("this cluster supports neither compose projects nor templates")
+                .hint("update the cluster")
+        }
+        None => Error::from(error).plain(),
+    }
+}
+
+/// For `map_err` on a request to an endpoint that older controllers lack.
+pub(crate) fn too_old_to(action: &str) -> impl FnOnce(ClientError) -> Error {
+    move |error| match error.missing_kind() {
+        None if error.is_not_found() => {
+            Error::msg(format!("this cluster's version cannot {action}")).hint("update the cluster")
+        }
+        Some(_) | None => failed(error),
+    }
+}
+
+/// The response about one project. It tells a missing project from a controller without the endpoint.
+pub(crate) async fn found<T>(
+    controller: &Controller,
+    name: &str,
+    response: Result<T, ClientError>,
+) -> Result<T> {
+    match response {
+        Err(ClientError::NotFound { .. }) => {
+            controller.templates().await.map_err(failed)?;
+            Err(Error::msg(format!("project {name:?} not found"))
+                .hint("`flynn compose list` shows the projects; select one with -p <project>"))
+        }
+        response => response.map_err(failed),
+    }
+}
+
+/// Docker's project names may have underscores, and those of directories anything.
+pub(crate) fn normal_name(name: &str) -> Result<String> {
+    let valid = valid_app_name(name);
+    if valid.is_empty() {
+        return Err(Error::msg(format!("invalid project name {name:?}"))
+            .hint("name the project with -p, using lowercase letters, digits and dashes"));
+    }
+    Ok(valid)
+}

@@ -1,0 +1,264 @@
+//! Plans a change to a project, has it confirmed, and follows its operation.
+
+use std::io::Write;
+
+use compose_client::{Output, Project, render_plan, render_refusals, render_urls};
+use controller_api::{
+    ComposeAction, ComposeChangeKind, ComposeOperation, ComposePlan, ComposeRequest,
+    ComposeSelection,
+};
+use kit_terminal::printable;
+
+use super::{failed, found};
+use crate::connection::Controller;
+use crate::context::{Context, write_all};
+use crate::error::{Error, Result};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct RunArgs {
+    /// Skip all prompts; required without a terminal
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    /// Return as soon as the operation has started
+    #[arg(short, long)]
+    pub(crate) detach: bool,
+}
+
+/// What an operation does only if it is told to. `--yes` implies neither.
+#[derive(Debug, Default, clap::Args)]
+pub(crate) struct ConsentArgs {
+    /// Replace values that were set by hand with those of the file
+    #[arg(long)]
+    overwrite: bool,
+    /// Let services lose a volume or database, or get another in its place
+    #[arg(long)]
+    allow_detach: bool,
+}
+
+impl RunArgs {
+    /// Fails unless the user agrees.
+    pub(crate) fn confirm(&self, question: &str, context: &mut Context<'_>) -> Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        if !context.environment.reads_from_terminal {
+            return Err(Error::msg("confirmation required, but stdin is not a terminal")
+                .hint("pass -y/--yes"));
+        }
+        if context.confirm(question)? { Ok(()) } else { Err(Error::msg("nothing was changed")) }
+    }
+}
+
+/// Which of the plan's deletable services the request names.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Deletion {
+    Nothing,
+    /// Docker's `--remove-orphans` keeps volumes, and scripts pass it routinely.
+    WithoutData,
+    All,
+}
+
+/// A request for a project, before it is planned.
+pub(crate) struct Change {
+    name: String,
+    request: ComposeRequest,
+    deletion: Deletion,
+    contexts: Option<Project>,
+}
+
+impl Change {
+    pub(crate) fn new(name: String, request: ComposeRequest, deletion: Deletion) -> Self {
+        Self { name, request, deletion, contexts: None }
+    }
+
+    pub(crate) fn with_consent(mut self, consent: &ConsentArgs) -> Self {
+        self.request.overwrite = consent.overwrite;
+        self.request.allow_detach = consent.allow_detach;
+        self
+    }
+
+    pub(crate) fn with_contexts(self, project: Project) -> Self {
+        Self { contexts: Some(project), ..self }
+    }
+
+    pub(crate) fn select(mut self, selection: Option<ComposeSelection>) -> Self {
+        self.request.selection = selection;
+        self
+    }
+
+    /// The services that the request would leave as they are.
+    pub(crate) async fn unchanged(&mut self, context: &Context<'_>) -> Result<Vec<String>> {
+        let services = self.plan(&context.controller()?).await?.services.into_iter();
+        Ok(services
+            .filter(|it| it.kind == ComposeChangeKind::Unchanged)
+            .map(|it| it.service)
+            .collect())
+    }
+
+    /// For a request that needs no confirmation. It prints only to stderr, and returns the project's name.
+    pub(crate) async fn apply_quietly(mut self, context: &mut Context<'_>) -> Result<String> {
+        let controller = context.controller()?;
+        let plan = self.plan(&controller).await?;
+        check(&plan)?;
+        if !plan.has_changes() {
+            return Ok(self.name);
+        }
+        let progress = &mut Progress(context.streams.err);
+        if let Some(project) = &self.contexts {
+            project.upload(&controller, &plan, progress).await?;
+        }
+        self.request.digest = Some(plan.digest);
+        let operation =
+            controller.start_compose(&self.name, &self.request).await.map_err(failed)?;
+        let operation = compose_client::follow(&controller, operation, progress).await?;
+        operation.error.map_or(Ok(self.name), |error| Err(Error::msg(error)))
+    }
+
+    /// Prints the plan, and fails if it has refusals.
+    pub(crate) async fn show(mut self, json: bool, context: &mut Context<'_>) -> Result<()> {
+        let plan = self.plan(&context.controller()?).await?;
+        if json {
+            context.json(&plan)?;
+            return check(&plan);
+        }
+        print(&plan, context)
+    }
+
+    pub(crate) async fn apply(mut self, run: &RunArgs, context: &mut Context<'_>) -> Result<()> {
+        let controller = context.controller()?;
+        let mut plan = self.plan(&controller).await?;
+        let is_asked = !run.yes && context.environment.reads_from_terminal;
+        if is_asked && !plan.detached.is_empty() && !self.request.allow_detach {
+            self.request.allow_detach = true;
+            plan = self.plan(&controller).await?;
+        }
+        check(&plan)?;
+        if is_asked && self.offer(&plan, context)? {
+            plan = self.plan(&controller).await?;
+        }
+        print(&plan, context)?;
+        if !self.request.delete.is_empty() {
+            run.confirm("Delete these services with their data?", context)?;
+        } else if !plan.detached.is_empty() {
+            run.confirm("Apply these changes, and detach this data?", context)?;
+        } else if plan.has_changes() {
+            run.confirm("Apply these changes?", context)?;
+        }
+        if let Some(project) = &self.contexts {
+            project.upload(&controller, &plan, &mut Progress(context.streams.err)).await?;
+        }
+        self.request.digest = Some(plan.digest);
+        let operation =
+            controller.start_compose(&self.name, &self.request).await.map_err(failed)?;
+        let (name, id) = (&self.name, operation.id.clone());
+        if run.detach {
+            context.stderr(format!("To follow it, run `flynn compose -p {name} wait`."))?;
+            return context.stdout(id);
+        }
+        if context.environment.prints_to_terminal {
+            context.stderr(format!(
+                "This continues if you interrupt it; to stop it, run `flynn compose -p {name} cancel`."
+            ))?;
+        }
+        follow(&controller, operation, context).await?;
+        match self.request.action {
+            ComposeAction::Down if self.deletion == Deletion::All => {
+                context.stderr(format!("Deleted {name}."))?;
+                // Older controllers keep no deleted projects.
+                let kept = controller.deleted_compose_projects().await.unwrap_or_default();
+                kept.iter().filter(|it| it.id == id).try_for_each(|it| {
+                    context.stderr(format!(
+                        "You can restore it until {}: flynn compose -p {name} restore",
+                        it.kept_until.0.format("%Y-%m-%d %H:%M UTC")
+                    ))
+                })
+            }
+            ComposeAction::Down => context.stderr(format!("Stopped {name}. Its data is kept.")),
+            ComposeAction::Up | ComposeAction::Rollback => Ok(()),
+        }
+    }
+
+    async fn plan(&mut self, controller: &Controller) -> Result<ComposePlan> {
+        let plan = controller.plan_compose(&self.name, &self.request).await;
+        let plan = found(controller, &self.name, plan).await?;
+        if self.deletion == Deletion::Nothing || plan.deletable.is_empty() {
+            return Ok(plan);
+        }
+        let deleted = plan
+            .deletable
+            .into_iter()
+            .filter(|it| self.deletion == Deletion::All || it.data.is_empty());
+        self.request.delete = deleted.map(|it| it.service).collect();
+        controller.plan_compose(&self.name, &self.request).await.map_err(failed)
+    }
+
+    /// Offers managed databases for new services, which have no data yet. Returns whether any was accepted.
+    fn offer(&mut self, plan: &ComposePlan, context: &mut Context<'_>) -> Result<bool> {
+        let Some(source) = &mut self.request.source else { return Ok(false) };
+        let before = source.managed.len();
+        for offer in &plan.offers {
+            let (service, provider) = (&offer.service, &offer.provider);
+            let change = plan.services.iter().find(|change| change.service == *service);
+            let is_new = change.is_some_and(|change| change.kind == ComposeChangeKind::Create);
+            if !is_new || source.managed.contains(service) {
+                continue;
+            }
+            // They say how the managed database differs from the image.
+            for note in plan.notes.iter().filter(|note| note.service == *service) {
+                context.stdout(format!("note: {note}"))?;
+            }
+            let question =
+                format!("Replace the service {service} with a managed {provider} database?");
+            if context.confirm(&question)? {
+                source.managed.insert(service.clone());
+            }
+        }
+        Ok(source.managed.len() > before)
+    }
+}
+
+fn print(plan: &ComposePlan, context: &mut Context<'_>) -> Result<()> {
+    check(plan)?;
+    render_plan(plan).iter().try_for_each(|line| context.stdout(line))
+}
+
+fn check(plan: &ComposePlan) -> Result<()> {
+    render_refusals(plan).map_or(Ok(()), |text| Err(Error::msg(text)))
+}
+
+/// Prints an operation's progress, and then the project's URLs. Fails unless it succeeds.
+pub(crate) async fn follow(
+    controller: &Controller,
+    operation: ComposeOperation,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let command = format!("flynn compose -p {}", operation.project);
+    let followed =
+        compose_client::follow(controller, operation, &mut Progress(context.streams.err)).await;
+    let operation = followed.map_err(|error| {
+        Error::from(error).hint(format!("the operation continues: follow it with `{command} wait`"))
+    })?;
+    if let Some(error) = operation.error {
+        return Err(Error::msg(error).hint(format!(
+            "finished steps remain: see `{command} ps` and `{command} logs`, then repeat the command or roll back"
+        )));
+    }
+    if operation.action == ComposeAction::Down {
+        return Ok(());
+    }
+    if let Some(revision) = operation.revision {
+        context.stderr(format!("{} is at revision {revision}.", operation.project))?;
+    }
+    let project = controller.compose_project(&operation.project).await.map_err(failed)?;
+    render_urls(&project).iter().try_for_each(|line| context.stdout(line))
+}
+
+/// Writes progress to stderr.
+struct Progress<'a>(&'a mut dyn Write);
+
+impl Output for Progress<'_> {
+    async fn line(&mut self, text: &str) {
+        // A closed stderr is no reason to stop following, since the exit status still matters.
+        let _ = write_all(self.0, printable(text) + "\n");
+    }
+}

@@ -1,0 +1,455 @@
+//! The commands that all database engines share. They work through the controller and the engine's provider.
+
+pub(crate) mod credentials;
+pub(crate) mod fork;
+mod info;
+pub(crate) mod operation;
+pub(crate) mod postgres;
+mod reset;
+pub(crate) mod resource;
+pub(crate) mod servers;
+pub(crate) mod transfer;
+mod tunnel;
+
+use std::path::PathBuf;
+
+use controller_api::resource_variables::{DATABASE_URL, Vars, parse_name, url_variable};
+use controller_api::{NewJob, Release, Resource, Role};
+use kit_ids::ResourceId;
+
+use self::resource::required_id;
+use self::servers::Failover;
+use self::transfer::Input;
+use crate::attached::{self, Ends};
+use crate::connection::{Controller, optional};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::{deploy, role};
+
+/// The engines that have a command.
+pub(crate) const ENGINES: [&Engine; 4] = [&POSTGRES, &REDIS, &MYSQL, &MONGODB];
+
+/// The pager of consoles: `less` if the image has it.
+const PAGER: &str = "if command -v less > /dev/null; then less; else cat; fi";
+const LESS: &str =
+    "--ignore-case --LONG-PROMPT --SILENT --tabs=4 --quit-if-one-screen --no-init --quit-at-eof";
+
+/// The names that distinguish one engine's command from another's.
+#[derive(Debug)]
+pub(crate) struct Engine {
+    pub(crate) names: controller_api::DatabaseEngine,
+    /// What the original client calls a resource.
+    pub(crate) noun: &'static str,
+    /// The prefix of its variables, except the marker and `DATABASE_URL`.
+    pub(crate) prefix: &'static str,
+    /// Whether a dump is text.
+    pub(crate) dumps_text: bool,
+}
+
+impl std::ops::Deref for Engine {
+    type Target = controller_api::DatabaseEngine;
+
+    fn deref(&self) -> &Self::Target {
+        &self.names
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Selection {
+    /// Use the database in NAME_URL, as added with flynn resource add --as NAME
+    #[arg(long, global = true, value_name = "name", value_parser = parse_name)]
+    pub(crate) db: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Console {
+    /// Arguments for the client
+    #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+    arguments: Vec<String>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Action {
+    /// Dump the database
+    Dump {
+        /// Do not show progress
+        #[arg(short, long)]
+        quiet: bool,
+        /// Output file (default: standard output)
+        #[arg(short, long)]
+        file: Option<PathBuf>,
+    },
+    /// Replace all data of the database with a dump
+    ///
+    /// The dump may be compressed with gzip, bzip2, xz or zstd, and be in a tar or zip file.
+    Restore {
+        /// Do not show progress
+        #[arg(short, long)]
+        quiet: bool,
+        /// Input file, or the directory of mongodump (default: standard input)
+        #[arg(short, long)]
+        file: Option<PathBuf>,
+    },
+    #[command(flatten)]
+    Common(Common),
+    /// Attach a new database with a copy of another app's data
+    Fork {
+        /// Skip the confirmation if the app already has a database
+        #[arg(short, long)]
+        yes: bool,
+        /// The app whose database is copied
+        #[arg(value_name = "app")]
+        from: String,
+    },
+    /// Manage the password of the app's database
+    #[command(subcommand)]
+    Credentials(credentials::Action),
+}
+
+/// The commands that PostgreSQL has in the same form too.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Common {
+    /// Show the database's version, size, connections, servers and last backup
+    Info {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Delete all data of the database, and keep its credentials
+    Reset {
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+        /// The database's variable, such as DATABASE_URL; the same as --db
+        #[arg(value_name = "name", value_parser = parse_name)]
+        name: Option<String>,
+    },
+    /// Forward a port of 127.0.0.1 to the database, and print its URL for local tools
+    Tunnel {
+        /// Local port (default: any free port)
+        #[arg(short, long, value_name = "port")]
+        port: Option<u16>,
+    },
+    /// Show the database servers: roles, replication lag and the last failover
+    Status {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Promote another server to primary
+    Failover(Failover),
+}
+
+impl Common {
+    pub(crate) async fn run(
+        self,
+        engine: &Engine,
+        db: Option<&str>,
+        context: &mut Context<'_>,
+    ) -> Result<()> {
+        match self {
+            Self::Info { json } => info::run(engine, json, db, context).await,
+            Self::Reset { name: Some(name), .. } if db.is_some_and(|db| db != name) => {
+                Err(Error::msg("two databases are named").hint("remove --db or the argument"))
+            }
+            Self::Reset { yes, name } => {
+                reset::run(engine, yes, db.or(name.as_deref()), context).await
+            }
+            Self::Tunnel { port } => tunnel::run(engine, port.unwrap_or(0), db, context).await,
+            Self::Status { json } => servers::status(engine, json, db, context).await,
+            Self::Failover(args) => servers::fail_over(engine, args, db, context).await,
+        }
+    }
+}
+
+/// The usage of the command of an engine that has only the shared commands and a console.
+pub(crate) fn usage(engine: &Engine, console: &str) -> String {
+    let console = format!("{console} [--] [<argument>...]");
+    usage_with(
+        engine,
+        &[&console, "dump [-q] [-f <file>]", "restore [-q] [-f <file>]", "fork [-y] <app>"],
+    )
+}
+
+/// The usage of an engine's command: its own lines, then those that all engines have.
+pub(crate) fn usage_with(engine: &Engine, own: &[&str]) -> String {
+    let common = [
+        "info [--json]",
+        "reset [-y] [<name>]",
+        "tunnel [-p <port>]",
+        "status [--json]",
+        "failover [--to <server>]",
+        "failover --alone [--to <server>] [--accept-loss]",
+        "credentials rotate [-y] [--dry-run] [--update <app>]... [--update-shared <team>]...",
+    ];
+    let lines = own.iter().chain(&common).map(|line| format!("flynn {} {line}", engine.command));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+pub(crate) async fn run(
+    engine: &Engine,
+    action: Action,
+    db: Option<&str>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    match action {
+        Action::Common(action) => action.run(engine, db, context).await,
+        Action::Dump { quiet, file } => {
+            let (controller, app) = context.controller_and_app()?;
+            let file = transfer::output_file(file, engine.dumps_text, context)?;
+            let resource = engine.resource(&controller, &app, db).await?;
+            let database = (engine.provider, required_id(&resource)?);
+            transfer::dump(&controller, database, file.as_deref(), quiet, context).await
+        }
+        Action::Restore { quiet, file } => {
+            let (controller, app) = context.controller_and_app()?;
+            let input = Input::open(file, context).await?;
+            role::require(&controller, &app, Role::Admin, "restoring a database").await?;
+            let resource = engine.resource(&controller, &app, db).await?;
+            let database = (engine.provider, required_id(&resource)?);
+            transfer::restore(&controller, database, input, quiet, context).await
+        }
+        Action::Fork { yes, from } => fork::run(engine, (&from, db), yes, context).await,
+        Action::Credentials(credentials::Action::Rotate(args)) => {
+            credentials::rotate(engine, db, args, context).await
+        }
+    }
+}
+
+/// Runs the engine's client in a job of the app, with the credentials of one database.
+pub(crate) async fn console(
+    engine: &Engine,
+    console: Console,
+    db: Option<&str>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let resource = engine.resource(&controller, &app, db).await?;
+    let description = controller.provider_status(engine.provider).await?.description;
+    let command = description.map(|it| it.console).filter(|command| !command.is_empty());
+    let (Some(command), Some(servers)) = (command, resource.database_service()) else {
+        return Err(Error::msg(format!("the {} provider has no console", engine.provider)));
+    };
+    let release = engine.tools(&controller, &app, servers).await?;
+    let job = NewJob {
+        release: release.id,
+        args: [command, console.arguments].concat(),
+        env: resource.env,
+        disable_log: true,
+        ..NewJob::default()
+    };
+    run_console(&controller, &app, job, context).await
+}
+
+/// Connects a client's job to this terminal.
+pub(crate) async fn run_console(
+    controller: &Controller,
+    app: &str,
+    mut job: NewJob,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    job.env
+        .extend([("PAGER", PAGER), ("LESS", LESS)].map(|(key, value)| (key.into(), value.into())));
+    let job = attached::with_terminal(job, context.environment.term.as_deref());
+    attached::run(controller, app, &job, Ends::here(), context).await
+}
+
+/// A database that is attached to the app that a command is for.
+pub(crate) struct Attached {
+    pub(crate) controller: Controller,
+    pub(crate) app: String,
+    pub(crate) id: ResourceId,
+    resource: Resource,
+}
+
+impl Attached {
+    /// Refuses a database of which the app has only a copy of the variables.
+    pub(crate) async fn find(
+        engine: &Engine,
+        db: Option<&str>,
+        context: &Context<'_>,
+    ) -> Result<Self> {
+        let (controller, app) = context.controller_and_app()?;
+        let found = engine.resource(&controller, &app, db).await;
+        let app = controller.app(&app).await?;
+        let is_own =
+            |resource: &Resource| app.id.as_ref().is_some_and(|id| resource.apps.contains(id));
+        let resource = match found {
+            // If the app has only a copied URL, the error below names the owner.
+            Err(error) if db.is_none() => {
+                let env = current_env(&controller, &app.name).await?;
+                let mut all = optional(controller.provider_resources(engine.provider).await)?
+                    .unwrap_or_default();
+                all.retain(|it| {
+                    url_names(&env).any(|name| engine.is_selected(it, &env, Some(name)))
+                });
+                if all.iter().any(is_own) {
+                    return Err(error);
+                }
+                all.pop().ok_or(error)?
+            }
+            found => found?,
+        };
+        if is_own(&resource) {
+            let id = required_id(&resource)?.clone();
+            return Ok(Self { controller, app: app.name, id, resource });
+        }
+        let error = Error::msg(format!(
+            "the {} database in the variables of {} is not one of its resources",
+            engine.title, app.name
+        ));
+        let Some(owner) = resource.apps.first() else { return Err(error) };
+        let owner = controller.app(owner.as_str()).await?.name;
+        Err(error.hint(format!("it belongs to {owner}: run the command with `-a {owner}`")))
+    }
+}
+
+/// The error for `--db` on a command that is about the servers of all databases.
+pub(crate) fn all_databases() -> Error {
+    Error::msg("this command applies to all databases of the cluster").hint("remove --db")
+}
+
+impl Engine {
+    /// The release whose image has the client tools of the database servers `servers`, for a job of the app.
+    pub(crate) async fn tools(
+        &self,
+        controller: &Controller,
+        app: &str,
+        servers: &str,
+    ) -> Result<Release> {
+        // Older controllers lack this endpoint, and servers that are not the platform's are an ordinary app.
+        let release = match optional(controller.database_tools(app, servers).await)? {
+            Some(release) => Some(release),
+            None => deploy::current(controller, servers).await?,
+        };
+        release.ok_or_else(|| {
+            let provider = self.provider;
+            Error::verbatim(format!(
+                "error getting {provider} release: controller: resource not found"
+            ))
+        })
+    }
+
+    /// The variables of an app that describe its default database.
+    pub(crate) fn own_variables(&self, env: &Vars) -> Vars {
+        let mut own = env.clone();
+        own.retain(|key, value| {
+            let is_its_url = self.id(env).is_some_and(|id| value.contains(id));
+            key == self.marker || key.starts_with(self.prefix) || key == DATABASE_URL && is_its_url
+        });
+        own
+    }
+
+    /// The name of the database that a command is about: `db`, or that of the app's only database of this engine if it
+    /// was added with `--as`. None for the default one. A copy of another app's URL is never chosen.
+    pub(crate) async fn name(
+        &self,
+        controller: &Controller,
+        app: &str,
+        env: &Vars,
+        db: Option<&str>,
+    ) -> Result<Option<String>> {
+        if db.is_some() || env.contains_key(self.marker) || self.id(env).is_some() {
+            return Ok(db.map(str::to_owned));
+        }
+        let own = optional(controller.app_resources(app).await)?.unwrap_or_default();
+        let mut names = own.iter().filter_map(|resource| {
+            url_names(env).find(|name| self.is_selected(resource, env, Some(name)))
+        });
+        Ok(names.next().filter(|_| names.next().is_none()).map(str::to_owned))
+    }
+
+    /// The resource that the app's variables name. It may belong to another app, from which they were copied.
+    pub(crate) async fn resource(
+        &self,
+        controller: &Controller,
+        app: &str,
+        db: Option<&str>,
+    ) -> Result<Resource> {
+        let env = current_env(controller, app).await?;
+        let name = self.name(controller, app, &env, db).await?;
+        let db = name.as_deref();
+        let all = optional(controller.provider_resources(self.provider).await)?.unwrap_or_default();
+        if let Some(found) = all.iter().find(|resource| self.is_selected(resource, &env, db)) {
+            return Ok(found.clone());
+        }
+        if db.is_none() && self.id(&env).is_some() && env.contains_key(self.marker) {
+            let (title, provider) = (self.title, self.provider);
+            if controller.app(app).await?.is_system() {
+                return Err(Error::msg(format!(
+                    "{app} is part of the platform and has no {provider} resource"
+                ))
+                .hint("select your own app with -a"));
+            }
+            return Err(Error::msg(format!("the {title} database of {app} no longer exists"))
+                .hint(format!(
+                    "`flynn resource removed {provider}` lists those that can be restored"
+                )));
+        }
+        let is_database =
+            |name: &&str| all.iter().any(|resource| self.is_selected(resource, &env, Some(name)));
+        Err(self.not_found(app, db, &url_names(&env).filter(is_database).collect::<Vec<_>>()))
+    }
+
+    /// The error for an app without the requested database. `names` are those that it has.
+    pub(crate) fn not_found(&self, app: &str, db: Option<&str>, names: &[&str]) -> Error {
+        let (provider, noun, title) = (self.provider, self.noun, self.title);
+        let error = match db {
+            Some(db) => Error::msg(format!(
+                "{} of {app} is not a {title} database of this cluster",
+                url_variable(db)
+            )),
+            None if names.is_empty() => Error::verbatim(format!(
+                "No {provider} {noun} found. Provision one with `flynn resource add {provider}`"
+            )),
+            None => Error::msg(format!("{app} has no default database")),
+        };
+        if names.is_empty() {
+            error
+        } else {
+            error.hint(format!("--db accepts: {}", names.join(", ")))
+        }
+    }
+}
+
+/// The names in the variables `NAME_URL`.
+fn url_names(env: &Vars) -> impl Iterator<Item = &str> {
+    env.keys().filter_map(|key| key.strip_suffix("_URL"))
+}
+
+/// The variables of an app; none before its first release. Fails if their values are hidden.
+pub(crate) async fn current_env(controller: &Controller, app: &str) -> Result<Vars> {
+    let env = deploy::current(controller, app).await?.unwrap_or_default().env;
+    if role::hides_values(controller, app, env.values()).await? {
+        return Err(Error::msg(role::hidden_values(app)));
+    }
+    Ok(env)
+}
+
+pub(crate) const MONGODB: Engine = Engine {
+    names: controller_api::DatabaseEngine::MONGODB,
+    noun: "database",
+    prefix: "MONGO",
+    dumps_text: false,
+};
+
+pub(crate) const MYSQL: Engine = Engine {
+    names: controller_api::DatabaseEngine::MYSQL,
+    noun: "database",
+    prefix: "MYSQL_",
+    dumps_text: true,
+};
+
+pub(crate) const POSTGRES: Engine = Engine {
+    names: controller_api::DatabaseEngine::POSTGRES,
+    noun: "database",
+    prefix: "PG",
+    dumps_text: false,
+};
+
+pub(crate) const REDIS: Engine = Engine {
+    names: controller_api::DatabaseEngine::REDIS,
+    noun: "server",
+    prefix: "REDIS_",
+    dumps_text: false,
+};

@@ -1,0 +1,134 @@
+//! Starts, follows and lists operations. The controller runs them, so they continue when this process exits.
+
+use controller_api::{Operation, OperationKind, OperationRequest, OperationStatus};
+use kit_http::ErrorCode;
+use kit_ids::OperationId;
+use kit_terminal::Table;
+
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::deploy::{failed, kept};
+use crate::error::requests::request_failed;
+use crate::error::{Error, Result};
+use crate::render::ago;
+
+/// Starts an operation and prints its messages until it has finished. It may have failed: see [`result`].
+pub(crate) async fn run(
+    request: &OperationRequest,
+    context: &mut Context<'_>,
+) -> Result<Operation> {
+    let (controller, app) = context.controller_and_app()?;
+    let started = controller.start_operation(&app, request).await.map_err(|error| {
+        // These have hints of their own.
+        let is_denied =
+            matches!(error.api_code(), Some(ErrorCode::Unauthorized | ErrorCode::Forbidden));
+        if is_denied || error.missing_kind().is_some() {
+            error.into()
+        } else {
+            request_failed(error)
+        }
+    })?;
+    let is_long = matches!(
+        request.kind,
+        OperationKind::Rotate | OperationKind::Fork | OperationKind::Recover
+    );
+    if is_long && context.environment.prints_to_terminal {
+        context.stderr(
+            "This continues if you interrupt it; `flynn resource operations` shows its result.",
+        )?;
+    }
+    follow(&controller, &app, started, context).await
+}
+
+/// Like [`run`], but an operation that has failed is an error.
+pub(crate) async fn complete(
+    request: &OperationRequest,
+    context: &mut Context<'_>,
+) -> Result<Operation> {
+    let operation = run(request, context).await?;
+    result(&operation).map(|()| operation)
+}
+
+pub(crate) fn result(operation: &Operation) -> Result<()> {
+    operation.error.as_ref().map_or(Ok(()), |error| Err(Error::msg(error)))
+}
+
+async fn follow(
+    controller: &Controller,
+    app: &str,
+    operation: Operation,
+    context: &mut Context<'_>,
+) -> Result<Operation> {
+    let command = format!("flynn -a {app} resource operations {}", operation.id);
+    let mut printed = Ok(());
+    let followed = controller.follow_operation(operation, |message| {
+        if printed.is_ok() {
+            printed = context.stderr(&message.text);
+        }
+    });
+    let operation = followed.await.map_err(|error| {
+        Error::from(error).hint(format!("the operation continues; to follow it, run `{command}`"))
+    })?;
+    printed?;
+    if operation.status == OperationStatus::Failed && operation.release.is_some() {
+        failed::show(controller, app, operation.release.as_ref(), context).await?;
+    }
+    if let (OperationStatus::Complete, Some(id)) = (operation.status, &operation.deployment) {
+        let deployment = crate::connection::optional(controller.deployment(id).await)?;
+        if let Some(next) = deployment.and_then(|deployment| deployment.next_deployment) {
+            kept::follow(controller, app, &next, context).await?;
+        }
+    }
+    Ok(operation)
+}
+
+/// Prints a sentence about a complete operation, with the ID of its release if it has created one.
+pub(crate) fn report(
+    operation: &Operation,
+    verb: &str,
+    before_release: &str,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let resource = operation.resource.as_ref().map_or("", |id| id.as_str());
+    match &operation.release {
+        Some(release) => {
+            context.stderr(format!("{verb} resource {resource}{before_release} {release}."))
+        }
+        None => context.stderr(format!("{verb} resource {resource}.")),
+    }
+}
+
+/// `flynn resource operations`
+pub(crate) async fn list(
+    id: Option<OperationId>,
+    json: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    if let Some(id) = id {
+        let operation = controller.operation(&app, &id).await.map_err(request_failed)?;
+        if json {
+            return context.json(&operation);
+        }
+        result(&follow(&controller, &app, operation, context).await?)?;
+        return context.stderr("The operation is complete.");
+    }
+    let operations = controller.operations(&app).await.map_err(request_failed)?;
+    if json {
+        return context.json(&operations);
+    }
+    let mut table =
+        Table::with_header(&["ID", "KIND", "PROVIDER", "STATUS", "STARTED", "AUTHOR", "ERROR"]);
+    for operation in operations {
+        table.row([
+            operation.id.to_string(),
+            operation.kind.to_string(),
+            operation.provider,
+            operation.status.to_string(),
+            ago(Some(operation.created_at.0), chrono::Utc::now()),
+            operation.author,
+            operation.error.unwrap_or_default().lines().next().unwrap_or_default().to_owned(),
+        ]);
+    }
+    context.print(&table.render())
+}

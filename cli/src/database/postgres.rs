@@ -1,0 +1,146 @@
+//! Runs PostgreSQL's client tools in jobs of the app.
+
+pub(crate) mod names;
+
+use std::path::PathBuf;
+
+use controller_api::resource_variables::Vars;
+use controller_api::{NewJob, Release, Resource};
+use kit_ids::ResourceId;
+
+use super::{POSTGRES, transfer};
+use crate::attached::{self, Ends, Source};
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::database;
+use crate::error::{Error, Result};
+
+/// The app's variable that names the app of its database.
+pub const DATABASE_APP: &str = "FLYNN_POSTGRES";
+
+/// The provider of the databases, and the service of their servers.
+pub(crate) const PROVIDER: &str = "postgres";
+
+const NO_DATABASE: &str =
+    "No postgres database found. Provision one with `flynn resource add postgres`";
+
+/// The variables that the client tools need.
+const CONNECTION_VARS: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
+
+/// Exits with [`HIDDEN_ROWS`] if row-level security applies to the app's role. Only the provider can dump such a database.
+const CHECK_ROWS: &str = "[ \"$(psql -XAtc 'SELECT bool_or(row_security_active(oid)) FROM pg_class WHERE relrowsecurity' \
+    2> /dev/null)\" != t ] || exit 77";
+
+const HIDDEN_ROWS: u8 = 77;
+
+/// Dumps plain SQL without `transaction_timeout`, which older servers reject.
+const PLAIN: &str =
+    "set -o pipefail; pg_dump \"$@\" | sed '1,/^SET row_security/{/^SET transaction_timeout = /d}'";
+
+/// The app's database, and the release whose image has its tools.
+#[derive(Clone)]
+pub(crate) struct Database {
+    release: Release,
+    pub(crate) env: Vars,
+}
+
+impl Database {
+    /// The app's database with this name, or its default one.
+    pub(crate) async fn for_app(
+        controller: &Controller,
+        app: &str,
+        db: Option<&str>,
+    ) -> Result<Self> {
+        let env = database::current_env(controller, app).await?;
+        let name = POSTGRES.name(controller, app, &env, db).await?;
+        match names::variables(&env, name.as_deref()) {
+            Some(vars) => Self::from_vars(controller, app, &vars).await,
+            None => Err(POSTGRES.not_found(app, db, &names::additional(&env))),
+        }
+    }
+
+    /// The database that an app's variables name.
+    pub(crate) async fn from_vars(controller: &Controller, app: &str, vars: &Vars) -> Result<Self> {
+        let name = vars.get(DATABASE_APP).ok_or_else(|| Error::verbatim(NO_DATABASE))?;
+        let mut env = Vars::new();
+        for key in CONNECTION_VARS {
+            let value = vars.get(key);
+            let value = value
+                .ok_or_else(|| Error::verbatim(format!("missing {key} in app environment")))?;
+            env.insert(key.to_owned(), value.clone());
+        }
+        Ok(Self { release: POSTGRES.tools(controller, app, name).await?, env })
+    }
+
+    /// The app's resource for this database. None if the variables were set manually.
+    async fn resource(&self, controller: &Controller, app: &str) -> Result<Option<Resource>> {
+        let all = controller.app_resources(app).await?;
+        Ok(all.into_iter().find(|one| one.env.get("PGDATABASE") == self.env.get("PGDATABASE")))
+    }
+
+    /// The ID of the resource, for a dump that the app's role cannot make.
+    async fn id_for_provider(&self, controller: &Controller, app: &str) -> Result<ResourceId> {
+        self.resource(controller, app).await?.and_then(|resource| resource.id).ok_or_else(|| {
+            Error::msg(format!("row-level security hides rows from {app}, and the database is not one of its resources"))
+                .hint("run this command for the app that owns the database")
+        })
+    }
+
+    /// A job in the database's image with credentials for this database only.
+    pub(crate) fn job<T: AsRef<str>>(&self, program: &str, arguments: &[T]) -> NewJob {
+        let arguments: Vec<String> =
+            arguments.iter().map(|argument| argument.as_ref().to_owned()).collect();
+        NewJob {
+            release: self.release.id.clone(),
+            env: self.env.clone(),
+            disable_log: true,
+            args: std::iter::once(program.to_owned()).chain(arguments.iter().cloned()).collect(),
+            entrypoint: vec![program.to_owned()],
+            cmd: arguments,
+            ..NewJob::default()
+        }
+    }
+}
+
+fn dump(database: &Database, format: &str) -> NewJob {
+    let options = ["--no-owner", "--no-acl", "--encoding=UTF8"];
+    if format == "plain" {
+        let command = ["-c", PLAIN, "dump", "--format=plain", "--clean", "--if-exists"];
+        return database.job("bash", &[&command[..], &options].concat());
+    }
+    let script = format!("{CHECK_ROWS}; exec pg_dump \"$@\"");
+    database.job("bash", &[&["-c", &script, "dump", "--format=custom"][..], &options].concat())
+}
+
+/// Dumps to a file or to standard output: in a job of the app, or through the provider if the app cannot read all rows.
+pub(crate) async fn run_dump(
+    (controller, app): (&Controller, &str),
+    database: &Database,
+    format: &str,
+    output: Option<PathBuf>,
+    quiet: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let progress = transfer::dump_progress(output.as_deref(), quiet);
+    let (job, ends) =
+        (dump(database, format), Ends { input: Source::Nothing, output: output.clone() });
+    match attached::run_with_progress(controller, app, &job, ends, &progress, context).await {
+        Err(Error::Status(HIDDEN_ROWS)) => {
+            let id = database.id_for_provider(controller, app).await?;
+            transfer::dump(controller, (PROVIDER, &id), output.as_deref(), quiet, context).await
+        }
+        done => done,
+    }
+}
+
+/// Dumps the database of these variables to a file, in a job of the app.
+pub(crate) async fn dump_to(
+    (controller, app): (&Controller, &str),
+    vars: &Vars,
+    file: PathBuf,
+    quiet: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let database = Database::from_vars(controller, app, vars).await?;
+    run_dump((controller, app), &database, "custom", Some(file), quiet, context).await
+}

@@ -1,0 +1,80 @@
+//! `tunnel`: forwards the connections to a local port through the controller to the database's primary.
+
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use controller_api::ClientError;
+use controller_api::tunnel::{MAX_CONNECTIONS, relay};
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
+use tokio::net::{TcpListener, TcpStream};
+
+use super::{Attached, Engine};
+use crate::context::Context;
+use crate::error::requests::{request_failed, too_old};
+use crate::error::{Error, Result};
+
+/// Accepting fails while the process has no free file descriptors.
+const ACCEPT_DELAY: Duration = Duration::from_millis(100);
+
+/// Runs until the process is interrupted, or the database is removed.
+pub(super) async fn run(
+    engine: &Engine,
+    port: u16,
+    db: Option<&str>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let database = Attached::find(engine, db, context).await?;
+    let status =
+        database.controller.provider_status(engine.provider).await.map_err(request_failed)?;
+    let client =
+        status.description.and_then(|description| description.tunnel).ok_or_else(too_old)?;
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
+        Error::io(format!("cannot listen on 127.0.0.1:{port}"))(error)
+            .hint("choose another port, or omit --port to get a free one")
+    })?;
+    let address = listener.local_addr().map_err(Error::io("cannot read the local port"))?;
+    // A URL is printed only if it works.
+    let Attached { controller, app, id, resource } = &database;
+    drop(controller.connect_to_resource(app, id).await.map_err(request_failed)?);
+
+    let client = client.fill(&resource.env, address.port());
+    context.stderr(format!(
+        "Forwarding {address} to the {} database of {app}. Press Ctrl-C to stop.\nConnect with: {}",
+        engine.title, client.command
+    ))?;
+    context.stdout(client.url)?;
+
+    let mut open = FuturesUnordered::new();
+    loop {
+        let problem = tokio::select! {
+            accepted = listener.accept() => match accepted {
+                Ok((local, _)) if open.len() < MAX_CONNECTIONS => {
+                    open.push(forward(&database, local));
+                    continue;
+                }
+                Ok(_) => format!("the tunnel has reached its limit of {MAX_CONNECTIONS} connections"),
+                Err(error) => {
+                    tokio::time::sleep(ACCEPT_DELAY).await;
+                    error.to_string()
+                }
+            },
+            Some(ended) = open.next() => match ended {
+                Ok(()) => continue,
+                Err(error) if matches!(error.missing_kind(), Some("app" | "resource")) => {
+                    return Err(request_failed(error));
+                }
+                Err(error) => Error::from(error).plain().description(),
+            },
+        };
+        context.stderr(format!("warning: refused a connection: {problem}"))?;
+    }
+}
+
+async fn forward(database: &Attached, local: TcpStream) -> Result<(), ClientError> {
+    let remote = database.controller.connect_to_resource(&database.app, &database.id).await?;
+    // It fails only if the connection is closed, which the relay notices.
+    drop(local.set_nodelay(true));
+    relay(local, remote).await;
+    Ok(())
+}

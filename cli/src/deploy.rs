@@ -1,0 +1,320 @@
+//! Starts deployments and waits for their results. Used by every command that changes what an app runs.
+//!
+//! The controller applies most changes itself ([`request`]). A command that replaces a whole release bases it on the
+//! current one: if another deployment changes that first, the controller returns a conflict and the command starts again.
+
+pub(crate) mod build;
+pub(crate) mod failed;
+pub(crate) mod kept;
+pub(crate) mod requested;
+
+use std::time::Duration;
+
+use controller_api::{
+    DeployRefusal as _, Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType,
+    ProcessCounts, Release, ReleaseChange, parse_release_number,
+};
+use kit_http::ClientError;
+use kit_ids::{DeploymentId, ReleaseId};
+use serde::de::DeserializeOwned;
+use tokio::time::Instant;
+
+use crate::connection::{Controller, Events, optional};
+use crate::context::Context;
+use crate::error::{Error, Result};
+use crate::lossless::Lossless;
+
+/// How often to poll a deployment that sends no events.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+/// How long to wait for another deployment to finish.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
+/// The maximum number of attempts after conflicts.
+const ATTEMPTS: u32 = 20;
+
+/// The app's current release, if it has one.
+pub(crate) async fn current(controller: &Controller, app: &str) -> Result<Option<Release>> {
+    current_as(controller, app).await
+}
+
+pub(crate) async fn current_as<T: DeserializeOwned>(
+    controller: &Controller,
+    app: &str,
+) -> Result<Option<T>> {
+    match controller.app_release_as(app).await.map_err(Error::from) {
+        Ok(release) => Ok(Some(release)),
+        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// The release with this ID, or the app's release with this number (`v12`).
+pub(crate) async fn find<T: DeserializeOwned>(
+    controller: &Controller,
+    app: &str,
+    id: &str,
+) -> Result<T> {
+    if parse_release_number(id).is_none() {
+        return Ok(controller.release_as(id).await?);
+    }
+    match controller.app_release_by_as(app, id).await.map_err(Error::from) {
+        Err(error) if error.is_missing() && !error.is_about_the_app() => {
+            let is_old = current(controller, app).await?.is_some_and(|release| release.number == 0);
+            Err(Error::msg(format!("{app} has no release {id}")).hint(if is_old {
+                "this cluster does not number releases until it is updated: use the release's ID"
+            } else {
+                "`flynn release` lists the app's releases"
+            }))
+        }
+        found => found,
+    }
+}
+
+/// The release with this ID or number, or the app's current one.
+pub(crate) async fn chosen(
+    controller: &Controller,
+    app: &str,
+    id: Option<&str>,
+) -> Result<Option<Release>> {
+    match id {
+        Some(id) => find(controller, app, id).await.map(Some),
+        None => current(controller, app).await,
+    }
+}
+
+/// Sends a request that changes the app's release, waits for its deployment and prints its warnings.
+pub(crate) async fn request<F: Future<Output = Result<ReleaseChange, ClientError>>>(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+    send: impl Fn() -> F,
+) -> Result<ReleaseId> {
+    let change = send_when_idle(controller, app, context, send).await?;
+    let finished = finish_change(controller, app, &change, context).await;
+    change.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))?;
+    finished.map(|()| change.release)
+}
+
+/// Sends a request that changes the app's release, and repeats it after each deployment that is in its way.
+pub(crate) async fn send_when_idle<F: Future<Output = Result<ReleaseChange, ClientError>>>(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+    send: impl Fn() -> F,
+) -> Result<ReleaseChange> {
+    let mut is_reported = false;
+    for _ in 0..ATTEMPTS {
+        let error = match send().await {
+            Ok(change) => return Ok(change),
+            Err(error) if error.is_deploy_in_progress() => {
+                wait_for_others(controller, app, &mut is_reported, context).await?;
+                continue;
+            }
+            Err(error) => Error::from(error),
+        };
+        if !error.is_missing() || error.is_about_the_app() {
+            return Err(error);
+        }
+        return Err(Error::unsupported("this command"));
+    }
+    Err(too_many_conflicts(app))
+}
+
+/// Waits for the deployment of a change.
+pub(crate) async fn finish_change(
+    controller: &Controller,
+    app: &str,
+    change: &ReleaseChange,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let Some(next) = &change.deployment.next_deployment else {
+        finish(controller, app, &change.deployment, context).await?;
+        return context.stderr(format!("Released {}: {}", change.label(), change.description));
+    };
+    context.stderr(format!("Saved {}: {}", change.label(), change.description))?;
+    kept::follow(controller, app, next, context).await
+}
+
+fn too_many_conflicts(app: &str) -> Error {
+    Error::msg(format!("cannot deploy {app}: it conflicted with {ATTEMPTS} other deployments"))
+        .hint("try again when they have finished")
+}
+
+/// Edits the app's current release (or an empty one) and deploys the result.
+pub(crate) async fn change(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+    mut edit: impl FnMut(&mut Release) -> Result<()>,
+) -> Result<ReleaseId> {
+    change_json(controller, app, context, |release| edit(&mut release.value)).await
+}
+
+/// Like [`change`], with access to the members that this client does not know. They are kept by default.
+pub(crate) async fn change_json(
+    controller: &Controller,
+    app: &str,
+    context: &mut Context<'_>,
+    mut edit: impl FnMut(&mut Lossless<Release>) -> Result<()>,
+) -> Result<ReleaseId> {
+    let mut is_reported = false;
+    for _ in 0..ATTEMPTS {
+        wait_for_others(controller, app, &mut is_reported, context).await?;
+        let mut release: Lossless<Release> = current_as(controller, app).await?.unwrap_or_default();
+        let base = release.value.id.clone();
+        edit(&mut release)?;
+        let new = &mut release.value;
+        (new.id, new.app_id, new.artifact) = (None, controller.app(app).await?.id, None);
+        let created = controller.create_release_from(&release).await?;
+        let id = created
+            .id
+            .clone()
+            .ok_or_else(|| Error::msg("the controller returned a release without an id"))?;
+        if let Some(deployment) = start(controller, app, &id, base.as_ref()).await? {
+            finish(controller, app, &deployment, context).await?;
+            if created.number != 0 {
+                context.stderr(format!("Released {}: {}", created.label(), created.description))?;
+            }
+            return Ok(id);
+        }
+    }
+    Err(too_many_conflicts(app))
+}
+
+/// Deploys an app's first release with these process counts. It may be the current one already.
+pub(crate) async fn first(
+    controller: &Controller,
+    app: &str,
+    (release, is_current): (&ReleaseId, bool),
+    processes: &ProcessCounts,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let deployment =
+        controller.deploy_from(app, release, is_current.then_some(release), processes).await?;
+    finish(controller, app, &deployment, context).await
+}
+
+/// Deploys an existing release in place of `base`, and waits until its jobs have replaced the old ones. The
+/// deployment of a rollback may be that of a new release, which has the current variables of the app's databases.
+pub(crate) async fn deploy(
+    controller: &Controller,
+    app: &str,
+    release: &ReleaseId,
+    base: Option<&ReleaseId>,
+    context: &mut Context<'_>,
+) -> Result<Deployment> {
+    wait_for_others(controller, app, &mut false, context).await?;
+    match start(controller, app, release, base).await? {
+        Some(deployment) => {
+            finish(controller, app, &deployment, context).await.map(|()| deployment)
+        }
+        None => Err(Error::msg(format!("another release of {app} was deployed in the meantime"))
+            .hint("check `flynn release`, then try again")),
+    }
+}
+
+/// Returns `None` on a conflict with another deployment.
+async fn start(
+    controller: &Controller,
+    app: &str,
+    release: &ReleaseId,
+    base: Option<&ReleaseId>,
+) -> Result<Option<Deployment>> {
+    match controller.deploy_from(app, release, base, &ProcessCounts::new()).await {
+        Ok(deployment) => Ok(Some(deployment)),
+        Err(error) if error.is_conflict() || error.is_deploy_in_progress() => Ok(None),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Waits until no deployment is in progress. Prints a notice unless it `is_reported` already.
+pub(crate) async fn wait_for_others(
+    controller: &Controller,
+    app: &str,
+    is_reported: &mut bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let known = optional(controller.deployments(app).await)?;
+    if known.into_iter().flatten().all(|deployment| deployment.finished_at.is_some()) {
+        return Ok(());
+    }
+    if !std::mem::replace(is_reported, true) {
+        context.stderr(format!(
+            "Another deployment of {app} is in progress, waiting for it to finish."
+        ))?;
+    }
+    let deadline = Instant::now() + WAIT_TIMEOUT;
+    Ok(controller.wait_for_running_deployment(app, deadline).await?)
+}
+
+/// Waits for the deployment to finish. On failure, prints the failed job's last log lines.
+pub(crate) async fn finish(
+    controller: &Controller,
+    app: &str,
+    deployment: &Deployment,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    match &deployment.next_deployment {
+        Some(next) => kept::follow(controller, app, next, context).await,
+        None if deployment.finished_at.is_some() => Ok(()),
+        None => follow_to_end(controller, app, deployment, context).await,
+    }
+}
+
+async fn follow_to_end(
+    controller: &Controller,
+    app: &str,
+    deployment: &Deployment,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let Some(id) = &deployment.id else {
+        return Err(Error::msg("the controller returned a deployment without an id"));
+    };
+    let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(id.as_str());
+    let events = Events::open(controller, &filter, true).await?;
+    let result = follow(controller, events, id, context).await;
+    if result.is_err() {
+        failed::show(controller, app, deployment.new_release.as_ref(), context).await?;
+    }
+    result
+}
+
+/// Waits for the result in the events, and polls the deployment while there are none.
+async fn follow(
+    controller: &Controller,
+    mut events: Events,
+    id: &DeploymentId,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    loop {
+        let (status, error, requests) = match events.next(Instant::now() + POLL_INTERVAL).await? {
+            Some(event) => {
+                let reported: DeploymentEvent = event.data_as().unwrap_or_default();
+                (reported.status, reported.error, reported.requests)
+            }
+            None => {
+                let deployment = controller.deployment(id).await?;
+                (deployment.status, "deployment failed".to_owned(), deployment.requests)
+            }
+        };
+        if let Some(sentence) = requests.and_then(|requests| requests.sentence()) {
+            context.stderr(sentence)?;
+        }
+        match status {
+            Some(DeploymentStatus::Complete) => return Ok(()),
+            Some(DeploymentStatus::Failed) => return Err(Error::verbatim(error)),
+            Some(DeploymentStatus::Pending | DeploymentStatus::Running) | None => {}
+        }
+    }
+}
+
+/// The release's ID for display.
+pub(crate) fn release_id(release: &controller_api::Release) -> String {
+    release.id.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// Accepts `12` and `V12` for `v12`.
+pub(crate) fn reference(text: &str) -> Result<String, std::convert::Infallible> {
+    let number = format!("v{}", text.strip_prefix('V').unwrap_or(text));
+    let is_number = controller_api::parse_release_number(&number).is_some();
+    Ok(if is_number { number } else { text.to_owned() })
+}

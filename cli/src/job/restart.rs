@@ -1,0 +1,52 @@
+//! `flynn restart`: replaces jobs without changing the release.
+
+use controller_api::{Job, JobState};
+
+use super::shown_id;
+use crate::context::Context;
+use crate::deploy::{self, requested};
+use crate::error::{Error, Result};
+
+/// Replace running jobs; the old ones stop once the new ones are up
+#[derive(Debug, clap::Parser)]
+#[command(override_usage = "flynn restart [<type>|<job>]")]
+pub(crate) struct Args {
+    /// A process type, or a job's name or ID, such as web.1; defaults to all jobs except one-off jobs
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    target: Option<String>,
+}
+
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let target = args.target.unwrap_or_default();
+    let request = || controller.restart(&app, &target);
+    let deployment = requested::send(&controller, &app, context, request).await?;
+    let restart = deployment.restart.clone().unwrap_or_default();
+    for warning in &restart.warnings {
+        context.stderr(format!("warning: {warning}"))?;
+    }
+    // Restarting a sleeping app only wakes it, which the warning has said.
+    if restart.jobs.is_empty() && !restart.warnings.is_empty() {
+        return deploy::finish(&controller, &app, &deployment, context).await;
+    }
+    let old_jobs = async || -> Result<Vec<Job>> {
+        let mut jobs = controller.jobs(&app).await?;
+        jobs.retain(|job| job.uuid.as_ref().is_some_and(|uuid| restart.jobs.contains(uuid)));
+        jobs.sort_by_key(|job| (job.process_type.clone(), job.number()));
+        Ok(jobs)
+    };
+    let name = |job: &Job| if job.name.is_empty() { shown_id(job) } else { job.name.clone() };
+    let names: Vec<String> = old_jobs().await?.iter().map(name).collect();
+    context.stderr(format!("Restarting {}...", names.join(", ")))?;
+    deploy::finish(&controller, &app, &deployment, context)
+        .await
+        .map_err(|error| error.hint("check which jobs are running with `flynn ps -a`"))?;
+    // An older worker completes a restart as an empty deployment.
+    let is_running = |job: &Job| matches!(job.state, Some(JobState::Starting | JobState::Up));
+    if let Some(job) = old_jobs().await?.into_iter().find(is_running) {
+        return Err(Error::msg(format!("{} was not restarted", name(&job)))
+            .hint("if the cluster is being updated, try again afterwards"));
+    }
+    let count = restart.jobs.len();
+    context.stderr(format!("Restarted {count} {}.", if count == 1 { "job" } else { "jobs" }))
+}

@@ -1,0 +1,132 @@
+//! Prints the logs of several apps together, each line with the name of its service.
+
+use std::cell::RefCell;
+
+use futures_util::future::try_join_all;
+use tokio::time::Instant;
+
+use super::printed::PrintedLines;
+use super::{ALL_LINES, Message, RECONNECT_PAUSE, RECONNECT_TIMEOUT, is_transient, read_messages};
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+#[derive(Debug, clap::Args)]
+#[group(skip)]
+pub(crate) struct Args {
+    /// Stream new lines
+    #[arg(short, long)]
+    follow: bool,
+    /// Show at most this many earlier lines of each service
+    #[arg(short = 'n', long, value_name = "lines")]
+    tail: Option<u32>,
+    /// Show timestamps
+    #[arg(short, long)]
+    timestamps: bool,
+    /// Print JSON, one object per line
+    #[arg(long, conflicts_with = "timestamps")]
+    json: bool,
+}
+
+#[derive(serde::Serialize)]
+struct Line<'a> {
+    service: &'a str,
+    #[serde(flatten)]
+    message: &'a Message,
+}
+
+/// Prints the stored lines in the order of their time, and then new ones as they arrive. `apps` are services and app IDs.
+pub(crate) async fn print(
+    controller: &Controller,
+    apps: &[(&str, &str)],
+    args: &Args,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let width = apps.iter().map(|(service, _)| service.len()).max().unwrap_or_default();
+    let context = RefCell::new(context);
+    let print = |service: &str, message: &Message| {
+        args.print(&Line { service, message }, width, &mut context.borrow_mut())
+    };
+    let stored = try_join_all(apps.iter().map(|(_, app)| stored(controller, app, args))).await?;
+    let logs = || apps.iter().zip(&stored);
+    let mut lines: Vec<_> =
+        logs().flat_map(|((service, _), log)| log.iter().map(move |it| (service, it))).collect();
+    lines.sort_by_key(|(_, message)| message.timestamp);
+    lines.into_iter().try_for_each(|(service, message)| print(service, message))?;
+    if args.follow {
+        let streams = logs().map(|((service, app), log)| {
+            follow(controller, app, args, log, |message| print(service, message))
+        });
+        try_join_all(streams).await?;
+    }
+    Ok(())
+}
+
+fn query(lines: Option<String>, follow: bool) -> Vec<(&'static str, String)> {
+    let mut query = vec![("source", "app,flynn".into()), ("stream_types", "stdout,stderr".into())];
+    query.extend(lines.map(|lines| ("lines", lines)));
+    query.extend(follow.then(|| ("follow", "true".to_owned())));
+    query
+}
+
+async fn stored(controller: &Controller, app: &str, args: &Args) -> Result<Vec<Message>> {
+    let mut messages = Vec::new();
+    if args.tail != Some(0) {
+        let query = query(args.tail.map(|lines| lines.to_string()), false);
+        let keep = |message| {
+            messages.push(message);
+            Ok(())
+        };
+        read_messages(controller, app, &query, keep).await??;
+    }
+    Ok(messages)
+}
+
+/// Prints the lines after `earlier`, and reconnects until an error is permanent.
+async fn follow(
+    controller: &Controller,
+    app: &str,
+    args: &Args,
+    earlier: &[Message],
+    print: impl Fn(&Message) -> Result<()>,
+) -> Result<()> {
+    let mut printed = PrintedLines::default();
+    for message in earlier {
+        message.is_new(&mut printed);
+    }
+    let mut first = earlier.first().and_then(|message| message.timestamp);
+    let mut give_up = Instant::now() + RECONNECT_TIMEOUT;
+    loop {
+        printed.restart(first);
+        let replays = args.tail != Some(0) || !printed.is_empty();
+        let query = query(replays.then(|| ALL_LINES.to_owned()), true);
+        let print_new = |message: Message| {
+            if !message.is_new(&mut printed) {
+                return Ok(());
+            }
+            first = first.or(message.timestamp);
+            print(&message)
+        };
+        match read_messages(controller, app, &query, print_new).await {
+            Ok(_) => give_up = Instant::now() + RECONNECT_TIMEOUT,
+            Err(Error::Controller(error)) if is_transient(&error) && Instant::now() < give_up => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+    }
+}
+
+impl Args {
+    fn print(&self, line: &Line<'_>, width: usize, context: &mut Context<'_>) -> Result<()> {
+        if self.json {
+            let json = serde_json::to_string(line).map_err(Error::about("invalid log line"))?;
+            return context.stdout(json);
+        }
+        let Message { msg, source, timestamp, .. } = line.message;
+        let time = timestamp.filter(|_| self.timestamps);
+        let time = time.map(|at| at.to_rfc3339_opts(chrono::SecondsFormat::Micros, true) + " ");
+        let mark = if source == "flynn" && !msg.starts_with("flynn: ") { "flynn: " } else { "" };
+        let service = kit_terminal::printable_line(line.service);
+        context.print_raw(&format!("{service:<width$} | {}{mark}{msg}\n", time.unwrap_or_default()))
+    }
+}
