@@ -1,7 +1,6 @@
 //! Reduces the count of a process type when the scheduler reports that one of its jobs has exited for good.
 
-use controller_api::{Job, JobState, ProcessCounts, Release, ScaleRequest};
-use kit_ids::JobUuid;
+use controller_api::{Job, JobState, JobUuid, ProcessCounts, Release, ScaleRequest};
 
 use crate::apps::formations::scaling::{self, Kind};
 use crate::error::{Result, optional};
