@@ -30,6 +30,14 @@ fn a_volume_keeps_its_owner() {
 }
 
 #[test]
+fn a_renamed_volume_keeps_its_data_through_its_name() {
+    let mut case = Case::new();
+    let before = case.deploy("a: {image: a, volumes: ['old:/v']}\n^volumes: {old: {}}");
+    let after = case.accept("a: {image: a, volumes: ['new:/v']}\n^volumes: {new: {name: old}}");
+    assert_eq!(after.desired, before.desired);
+}
+
+#[test]
 fn missing_directories_and_anonymous_volumes_are_shared() {
     let plan = Case::new().accept(
         "a: {image: a, volumes: ['./data:/data', /cache, '/etc/localtime:/etc/localtime:ro'], tmpfs: [/tmp, /t]}
