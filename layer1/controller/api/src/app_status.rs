@@ -18,7 +18,7 @@ text_enum! {
         Maintenance = "maintenance",
         /// No code has been deployed.
         Empty = "empty",
-        /// All process types are scaled to zero.
+        /// All process types are scaled to zero, or sleep if `jobs.sleeping` is set.
         Stopped = "stopped",
         /// Fewer jobs are up than desired.
         Starting = "starting",

@@ -114,9 +114,11 @@ fn expiry(domain: String, pem: &str) -> Option<AppProblem> {
 
 /// `problems` are sorted by their kind.
 fn state(facts: &Facts, problems: &[AppProblem]) -> AppState {
+    // A sleeping process type has no jobs, but serves the next request.
+    let is_down = facts.jobs.up == 0 && !facts.jobs.sleeping;
     match problems.first() {
         _ if facts.is_deploying => AppState::Deploying,
-        Some(worst) if worst.kind < ProblemKind::Alert && facts.jobs.up == 0 => AppState::Failed,
+        Some(worst) if worst.kind < ProblemKind::Alert && is_down => AppState::Failed,
         Some(_) => AppState::Degraded,
         None if facts.in_maintenance => AppState::Maintenance,
         None if !facts.has_code => AppState::Empty,

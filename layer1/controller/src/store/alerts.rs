@@ -86,7 +86,7 @@ pub(crate) async fn delete(change: &Change<'_>, key: &Key) -> Result<()> {
 
 /// Deletes the alerts that no channel gets: they are not evaluated any more.
 pub(crate) async fn delete_unwatched(change: &Change<'_>) -> Result<()> {
-    let query = "DELETE FROM alerts WHERE NOT EXISTS \
+    let query = "DELETE FROM alerts WHERE kind <> 'error-rate' AND NOT EXISTS \
          (SELECT 1 FROM alert_channels WHERE app_id IS NULL OR app_id = alerts.app_id)";
     execute(change.tx(), query, &[]).await
 }

@@ -35,7 +35,9 @@ pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, F
            app_id IN (SELECT app_id FROM builds WHERE finished_at IS NULL \
              UNION ALL SELECT app_id FROM deployments WHERE finished_at IS NULL) AS is_deploying, \
            app_id IN (SELECT app_id FROM maintenance WHERE since IS NOT NULL) AS in_maintenance, \
-           app_id IN (SELECT app_id FROM scaling_policies WHERE sleeping) AS sleeping, \
+           EXISTS (SELECT 1 FROM scaling_policies AS policy JOIN formations USING (app_id) \
+             WHERE app_id = selected.app_id AND formations.release_id = selected.release_id AND policy.sleeping \
+             AND formations.deleted_at IS NULL AND (formations.processes ->> policy.type)::int > 0) AS sleeping, \
            coalesce((SELECT max(finished_at) FROM deployments WHERE new_release_id = selected.release_id \
              AND status = 'complete' AND restart IS NULL), releases.created_at) AS deployed_at \
          FROM selected \

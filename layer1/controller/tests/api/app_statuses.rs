@@ -111,3 +111,21 @@ async fn a_thousand_apps_are_paged_with_the_troubled_first() {
     assert_eq!((list.troubled, list.apps[0].jobs.desired), (1, 1));
     assert_eq!(list.apps[1].routes[0].domain, "blog.example.org");
 }
+
+#[tokio::test]
+async fn a_sleeping_app_is_not_down_and_a_stopped_one_does_not_sleep() {
+    let server = Server::start().await;
+    server.team_app("sales", "shop").await;
+    release(&server, 1).await;
+    let policy = "INSERT INTO scaling_policies (app_id, type, sleeping) \
+         SELECT id, 'web', true FROM apps WHERE name = 'shop'";
+    server.sql(policy).await;
+    let build = "INSERT INTO builds (app_id, key_app_id, number, state, kind, source, requester, error, finished_at) \
+         SELECT id, id, 1, 'failed', 'image', 'nginx', '{}', 'no image', now() FROM apps WHERE name = 'shop'";
+    server.sql(build).await;
+    let status = server.api().app_status("shop").await.unwrap();
+    assert_eq!((status.state, status.jobs.sleeping), (AppState::Degraded, true));
+
+    server.sql(r#"UPDATE formations SET processes = '{"web": 0}'"#).await;
+    assert!(!server.api().app_status("shop").await.unwrap().jobs.sleeping);
+}

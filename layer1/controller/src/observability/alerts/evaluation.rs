@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use alerting::{Key, Notice, Readings};
+use alerting::{Key, Kind, Notice, Readings};
 use controller_api::AlertStatus;
 use kit_clock::Wall;
 use tokio::sync::Notify;
@@ -31,7 +31,8 @@ pub(super) async fn run(alerter: Alerter, wake: Arc<Notify>) {
 async fn round(alerter: &Alerter) -> Result<bool> {
     let client = alerter.pool.client().await?;
     let owners = alert_channels::owners(&client).await?;
-    if owners.is_empty() {
+    // Without a channel only the error rate is evaluated, and its source is found through discoverd.
+    if owners.is_empty() && alerter.discoverd.is_none() {
         return Ok(true);
     }
     let Some(now) = alerts::start_round(&client, alerter.interval).await? else { return Ok(false) };
@@ -55,7 +56,9 @@ async fn apply(change: &Change<'_>, readings: &Readings, now: Wall) -> Result<()
     let before = alerts::states(change.tx()).await?;
     let (after, notices) = alerting::advance(&before, readings, now);
     for (key, state) in &after {
-        if is_watched(key) && before.get(key) != Some(state) {
+        // An app's status includes its error rate, with or without a channel.
+        let is_kept = is_watched(key) || key.kind == Kind::ErrorRate;
+        if is_kept && before.get(key) != Some(state) {
             alerts::put(change, key, state).await?;
         }
     }

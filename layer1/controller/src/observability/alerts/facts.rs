@@ -27,19 +27,19 @@ const CONCURRENT_REQUESTS: usize = 32;
 pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>) -> Result<Facts> {
     let is_cluster = owners.contains(&None);
     let db = alerter.pool.client().await?;
-    let mut facts = Facts {
-        processes: known(alert_facts::processes(&db).await),
-        deployments: known(alert_facts::failed_deployments(&db).await),
-        pushes: known(crate::store::forge_pushes::unbuilt(&db, None).await),
-        certificates: known(alert_facts::certificates(&db).await),
-        bad_runs: known(crate::store::schedules::alert_facts(&db).await),
-        ..Facts::default()
-    };
+    let mut facts = Facts::default();
+    if !owners.is_empty() {
+        facts.processes = known(alert_facts::processes(&db).await);
+        facts.deployments = known(alert_facts::failed_deployments(&db).await);
+        facts.pushes = known(crate::store::forge_pushes::unbuilt(&db, None).await);
+        facts.certificates = known(alert_facts::certificates(&db).await);
+        facts.bad_runs = known(crate::store::schedules::alert_facts(&db).await);
+    }
     let mut apps = BTreeMap::new();
     for (app, in_maintenance) in alert_facts::apps(&db).await? {
         if in_maintenance {
             facts.apps_in_maintenance.push(app);
-        } else if is_cluster || owners.contains(&Some(app.id.clone())) {
+        } else {
             apps.insert(app.id, app.name);
         }
     }
@@ -53,7 +53,7 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
     let is_continuous =
         facts.backups.as_ref().is_some_and(|it| it.continuous != ContinuousBackup::Disabled);
     let (recorders, traffic, hosts, failovers, components, continuous) = tokio::join!(
-        limited(true, job_recorders(discoverd)),
+        limited(!owners.is_empty(), job_recorders(discoverd)),
         limited(true, traffic(discoverd, apps)),
         limited(is_cluster, hosts(discoverd)),
         limited(is_cluster, failovers(discoverd, services)),

@@ -231,3 +231,26 @@ async fn each_source_fires_and_only_a_working_source_resolves() {
     assert_eq!(resolved.len(), 9, "{resolved:?}");
     it.stop().await;
 }
+
+#[tokio::test]
+async fn failing_requests_are_a_problem_of_the_app_without_a_channel() {
+    let it = Fixture::start().await;
+    let fake = Fake::start(&it.tasks).await;
+    fake.set("/services/logaggregator/instances", json!([fake.instance()]));
+    let mut requests = router_api::RequestCounts::default();
+    requests.by_class[4] = 20;
+    let route = RouteMetrics { route: "1".to_owned(), app: it.app.parse().ok(), requests };
+    fake.set("/metrics/current", json!(Current { routes: vec![route], ..Current::default() }));
+    let history = json!({"series": [{"points": [{"requests": 20, "requests_5xx": 20}]}]});
+    fake.set(&format!("/metrics/history/apps/{}", it.app), history);
+    it.server.sql("UPDATE events SET created_at = now() - interval '1 hour'").await;
+    let _worker = it.worker(fake.discoverd()).await;
+    it.round().await;
+    let status = it.server.api().app_status("demo").await.unwrap();
+    assert_eq!(status.state, controller_api::AppState::Degraded);
+    assert_eq!(status.problems[0].subject, "demo: requests are failing");
+
+    it.channel("/apps/demo", "late", "webhook").await;
+    assert_eq!(super::statuses(&it.settle().await), ["firing"]);
+    it.stop().await;
+}
