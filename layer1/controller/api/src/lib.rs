@@ -25,6 +25,7 @@ mod build;
 mod build_deployment;
 mod client;
 mod cluster_key;
+pub mod command_text;
 mod compose;
 mod compose_link;
 mod compose_source;

@@ -2,6 +2,7 @@
 
 mod architecture;
 mod client_path;
+mod command_text;
 mod database_engine;
 mod deployment;
 mod env_file;
