@@ -25,6 +25,8 @@ const panel = byId("log");
 const rows = byId("log-lines");
 const maxRows = Number(panel.dataset.rows);
 const isSearch = "search" in panel.dataset;
+/** The lines of several apps arrive in separate batches. */
+const isMerged = panel.closest("[data-merged]") !== null;
 
 /** @type {Map<string, Position>} The last line of each key, the least recent first. */
 const positions = new Map();
@@ -95,10 +97,35 @@ function shownText() {
   return [...shownRows()].map(line).join("");
 }
 
+/**
+ * Puts a line after the last one that is not newer. A notice has no time, and is passed.
+ * @param {HTMLElement} element
+ */
+function insertByTime(element) {
+  const time = element.querySelector("time")?.dateTime;
+  let next = null;
+  for (let other = rows.lastElementChild; time && other; other = other.previousElementSibling) {
+    const otherTime = other.firstElementChild?.getAttribute("datetime");
+    if (otherTime && otherTime <= time) break;
+    if (otherTime) next = other;
+  }
+  rows.insertBefore(element, next);
+}
+
+/** Keeps the newest of the lines that wait to be drawn. */
+function trimPending() {
+  const time = (/** @type {Line | HTMLElement} */ item) => (item instanceof HTMLElement ? "~" : item.time);
+  if (isMerged) pending.sort((a, b) => Number(time(a) > time(b)) - Number(time(a) < time(b)));
+  pending = pending.slice(-maxRows);
+}
+
 function draw() {
   clearTimeout(timer);
   timer = 0;
-  rows.append(...pending.slice(-maxRows).map((item) => (item instanceof HTMLElement ? item : row(item))));
+  trimPending();
+  const elements = pending.map((item) => (item instanceof HTMLElement ? item : row(item)));
+  if (isMerged) elements.forEach(insertByTime);
+  else rows.append(...elements);
   pending = [];
   for (let excess = rows.childElementCount - maxRows; excess > 0; excess--) rows.firstElementChild?.remove();
   if (isAtEnd) rows.scrollTop = rows.scrollHeight;
@@ -140,7 +167,7 @@ function receive(event) {
     if (covers[1] > newest) newest = covers[1];
   }
   pending.push(...(isSearch ? lines : lines.filter(isNew)), ...warnings.map((text) => notice(text)));
-  if (pending.length > 2 * maxRows) pending = pending.slice(-maxRows);
+  if (pending.length > 2 * maxRows) trimPending();
   timer ||= setTimeout(draw, DRAW_MS);
   if (!isLast) return;
   stop();

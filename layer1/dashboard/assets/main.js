@@ -68,7 +68,11 @@ document.addEventListener("click", (event) => {
   const button = event.target instanceof Element ? event.target.closest("button") : null;
   if (!button) return;
   const dialog = document.getElementById(button.dataset.dialog ?? "");
-  if (dialog instanceof HTMLDialogElement) dialog.showModal();
+  if (dialog instanceof HTMLDialogElement) {
+    dialog.showModal();
+    // Otherwise the caret is before the field's value, and typing prepends to it.
+    if (document.activeElement instanceof HTMLInputElement) document.activeElement.select();
+  }
   if ("close" in button.dataset) button.closest("dialog")?.close();
   if ("copy" in button.dataset) void copy(button);
   if (button !== menu) return;

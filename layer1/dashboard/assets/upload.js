@@ -22,6 +22,8 @@ function upload(form, panel) {
     if (typeof value === "string") fields.append(name, value);
     else file = value;
   });
+  fields.set("file_name", file?.name ?? "");
+  fields.set("file_size", String(file?.size ?? 0));
 
   const request = new XMLHttpRequest();
   request.upload.onprogress = ({ loaded, total }) => {

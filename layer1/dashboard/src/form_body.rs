@@ -17,7 +17,9 @@ const LARGE_TIMEOUT_FACTOR: u32 = 6;
 /// The size limit of a user's form. Encoding can triple the size of a value.
 fn limit_kib(path: &str) -> usize {
     match path.split('/').skip(1).take(6).collect::<Vec<_>>()[..] {
-        ["apps", _, "environment", _] => 1024,
+        ["apps", _, "environment", _] | ["apps", _, "files"] | ["apps", _, "files", _, "save"] => {
+            1024
+        }
         ["apps", _, "preview-variables"] => 512,
         ["apps", _, "domains", _, "certificate"] => 256,
         ["new", "compose"] | ["new", "compose", "git"] | ["projects", _, "update"] => 512,

@@ -84,7 +84,6 @@ pub const APP: Table = &[
         ]),
         ("Metrics", "chart", &[
             ("/metrics", "Charts", Viewer, "operating/monitoring"),
-            ("/scaling", "Scaling", Viewer, "guide/scaling"),
             ("/alerts", "Alerts", Viewer, "operating/alerts"),
         ]),
         ("Commands", "terminal", &[
@@ -93,11 +92,13 @@ pub const APP: Table = &[
         ]),
     ]),
     ("Configuration", &[
+        ("Scaling", "pulse", &[("/scaling", "", Viewer, "guide/scaling")]),
         ("Environment", "key", &[("/environment", "", Viewer, "guide/variables")]),
         ("Domains", "globe", &[("/domains", "", Viewer, "guide/routes")]),
         ("Data", "database", &[("/data", "", Viewer, "guide/databases")]),
         ("Settings", "settings", &[
             ("/settings", "General", Viewer, "guide/apps"),
+            ("/files", "Files", Viewer, "guide/files"),
             ("/access", "Access", Admin, "guide/teams"),
         ]),
     ]),

@@ -213,6 +213,23 @@ async function removals(tester, page) {
  * @param {Tester} tester
  * @param {Page} page
  */
+async function upload(tester, page) {
+  const { app } = tester;
+  await page.goto(`/apps/${app}/data`);
+  await act(page, "Add a volume", { Path: "/data" }, "Add volume");
+  await page.getByRole("button", { name: "Upload a file", exact: true }).click();
+  const dialog = page.locator("dialog[open]");
+  const [job, content] = [await dialog.getByLabel("Job", { exact: true }).inputValue(), "line\n".repeat(20_001)];
+  await dialog.getByLabel("File", { exact: true }).setInputFiles({ name: "note.txt", mimeType: "text/plain", buffer: Buffer.from(content) });
+  await submit(page, "Upload");
+  assert.equal(await tester.flynn("-a", app, "exec", job, "cat", "/data/note.txt"), content);
+  await act(page.locator("#volumes"), "Remove", { [`Type ${app} to confirm`]: app });
+}
+
+/**
+ * @param {Tester} tester
+ * @param {Page} page
+ */
 async function receivers(tester, page) {
   tester.secrets.push(SECRET);
   await page.goto(`/apps/${tester.app}/drains`);
@@ -259,7 +276,7 @@ async function metrics(tester, page) {
  */
 export default async function (tester, page) {
   await page.goto(`/apps/${tester.app}`);
-  for (const part of [logs, terminal, database, removals, receivers, metrics]) {
+  for (const part of [logs, terminal, database, removals, upload, receivers, metrics]) {
     const started = performance.now();
     await part(tester, page);
     console.log(`  ${part.name}: ${Math.round((performance.now() - started) / 1000)} s`);

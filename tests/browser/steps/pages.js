@@ -128,7 +128,11 @@ export default async function (tester, page) {
   await addDomain(tester, page);
   await changeVariables(tester, page);
   await open(page, "Overview");
-  await act(page, "Scale", { "Number of jobs": "2" });
+  // Typing replaces the current number.
+  await page.getByRole("button", { name: "Scale", exact: true }).click();
+  await page.keyboard.type("2");
+  assert.equal(await page.locator("dialog[open]").getByLabel("Number of jobs").inputValue(), "2");
+  await submit(page, "Scale");
   await see(page, "2 of 2 up");
   await see(page, "Scaled web from 1 to 2");
 }

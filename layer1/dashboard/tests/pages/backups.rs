@@ -20,7 +20,7 @@ const FORM: &str = "/cluster/backups/schedule";
 const SECRET: &str = "secret-of-the-bucket";
 
 /// The bucket lists these keys.
-async fn start_bucket(site: &Site, keys: &[String]) -> String {
+pub(crate) async fn start_bucket(site: &Site, keys: &[String]) -> String {
     let object = |key: &String| format!("<Contents><Key>{key}</Key><Size>1</Size></Contents>");
     let listing = Bytes::from(format!(
         r#"<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{}</ListBucketResult>"#,
@@ -188,4 +188,43 @@ async fn a_team_admin_finds_backups_and_starts_restores() {
         assert!(admin.get(path).await.body.contains("postgres, web:/data of shop"), "{path}");
     }
     assert_eq!(other.get(&started.location).await.status, 404);
+}
+
+#[tokio::test]
+async fn the_forms_generate_a_key_and_show_it_once() {
+    let site = Site::start().await;
+    let (cluster, app) = (&site.cluster, "postgres-backup");
+    cluster.app("controller").await;
+    let release =
+        json!({"env": {"BACKUP_KEYS": "earlier"}, "processes": {"backup": {"args": ["backup"]}}});
+    cluster.app_with(app, release, json!({"backup": 0})).await;
+    let admin = site.login("root", "cluster-admin", On::Cluster).await;
+    let endpoint = start_bucket(&site, &[]).await;
+    let generate = async |page: &str, action: &str| {
+        let fields = [
+            ("_page", page),
+            ("location", "s3://backups/flynn"),
+            ("endpoint", endpoint.as_str()),
+            ("key", "id"),
+            ("secret", SECRET),
+            ("schedule", "@yearly"),
+            ("timezone", "Europe/Berlin"),
+            ("keep", "14"),
+            ("days", "3"),
+            ("generate_key", "on"),
+        ];
+        let body = admin.post(action, &fields).await.body;
+        let (_, dialog) = body.split_once("data-secret").unwrap_or_else(|| panic!("{body}"));
+        dialog.split_once("<code>").unwrap().1.split('<').next().unwrap().to_owned()
+    };
+    let private = generate(FORM, FORM).await;
+    let public = private.parse::<kit_backup::age::Identity>().unwrap().recipient().unwrap();
+    let settings = cluster.api().backup_schedule().await.unwrap().settings;
+    assert_eq!(settings.encrypt_to, [public.to_string()]);
+    let form = admin.get(FORM).await.body;
+    assert!(form.contains(r#"<option value="Europe/Berlin" selected>"#), "{form}");
+    assert!(!form.contains(&private));
+
+    let private = generate(PAGE, "/cluster/backups/continuous/on").await;
+    assert_eq!(cluster.env(app).await["BACKUP_KEYS"], format!("{private} earlier"));
 }

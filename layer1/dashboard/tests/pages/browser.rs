@@ -1,6 +1,7 @@
 //! A dashboard in front of a test cluster, and a visitor who has logged in to it.
 
 use std::net::SocketAddr;
+use std::path::Path;
 
 use fixture::{On, PASSWORD, TestCluster};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -36,6 +37,17 @@ pub(crate) struct Page {
     sso: String,
 }
 
+/// Starts a dashboard. A cluster can have several, with different origins.
+pub(crate) async fn serve(cluster: &TestCluster, clients: &Path, origin: &str) -> SocketAddr {
+    let url = |name: &str| (name == "DASHBOARD_URL").then(|| origin.to_owned());
+    let mut config = dashboard::Config::from_env(url).unwrap();
+    config.listen = "127.0.0.1:0".parse().unwrap();
+    config.controller_url = cluster.url();
+    config.clients = clients.to_owned();
+    config.manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs").into();
+    dashboard::start(config, &cluster.tasks).await.unwrap().addr()
+}
+
 impl Site {
     pub(crate) async fn start() -> Self {
         Self::start_at(ORIGIN).await
@@ -44,15 +56,17 @@ impl Site {
     /// For a real browser, because [`Browser`] has a fixed origin.
     pub(crate) async fn start_at(origin: &str) -> Self {
         let cluster = TestCluster::start().await;
-        let url = |name: &str| (name == "DASHBOARD_URL").then(|| origin.to_owned());
-        let mut config = dashboard::Config::from_env(url).unwrap();
-        config.listen = "127.0.0.1:0".parse().unwrap();
-        config.controller_url = cluster.url();
         let clients = tempfile::tempdir().unwrap();
-        config.clients = clients.path().to_owned();
-        config.manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs").into();
-        let addr = dashboard::start(config, &cluster.tasks).await.unwrap().addr();
+        let addr = serve(&cluster, clients.path(), origin).await;
         Self { cluster, clients, addr }
+    }
+
+    /// Registers a log aggregator with these routes.
+    pub(crate) async fn start_aggregator(&self, routes: axum::Router) {
+        let addr = fixture::serve(&self.cluster.tasks, routes).await;
+        let instance = discoverd_api::Instance::new("tcp", &addr.to_string());
+        let instance = instance.with_meta("http_port", &addr.port().to_string());
+        self.cluster.discoverd.register("logaggregator", instance);
     }
 
     /// A visitor who has not logged in.
@@ -99,11 +113,22 @@ impl Browser {
         self.send("POST", path, &serde_urlencoded::to_string(fields).unwrap()).await
     }
 
+    /// Sends a file as `assets/upload.js` does.
+    pub(crate) async fn upload(&self, path: &str, fields: &[(&str, &str)], file: &str) -> Page {
+        let fields = [&[("_token", self.form_token.as_str())], fields].concat();
+        let header = format!("Upload-Fields: {}\r\n", serde_urlencoded::to_string(fields).unwrap());
+        Self::read(self.request_with("POST", path, &header, file).await, "POST", path).await
+    }
+
     /// Sends a request, and leaves the response unread.
     pub(crate) async fn request(&self, method: &str, path: &str, body: &str) -> TcpStream {
+        self.request_with(method, path, "", body).await
+    }
+
+    async fn request_with(&self, method: &str, path: &str, headers: &str, body: &str) -> TcpStream {
         let request = format!(
             "{method} {path} HTTP/1.0\r\nHost: dashboard.example.test\r\nOrigin: {ORIGIN}\r\n\
-             X-Forwarded-Proto: https\r\nCookie: __Host-session={}; __Host-sso={}\r\n\
+             {headers}X-Forwarded-Proto: https\r\nCookie: __Host-session={}; __Host-sso={}\r\n\
              Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\n{body}",
             self.session,
             self.sso,
@@ -114,9 +139,12 @@ impl Browser {
         stream
     }
 
-    /// HTTP/1.0 has no chunks, so the body is all that follows the head.
     async fn send(&self, method: &str, path: &str, body: &str) -> Page {
-        let mut stream = self.request(method, path, body).await;
+        Self::read(self.request(method, path, body).await, method, path).await
+    }
+
+    /// HTTP/1.0 has no chunks, so the body is all that follows the head.
+    async fn read(mut stream: TcpStream, method: &str, path: &str) -> Page {
         let mut response = Vec::new();
         let read = tokio::time::timeout(fixture::DEADLINE, stream.read_to_end(&mut response)).await;
         read.unwrap_or_else(|_| panic!("no response to {method} {path}")).unwrap();

@@ -40,3 +40,47 @@ async fn a_database_is_added_rotated_and_removed() {
     assert!(!cluster.env("shop").await.contains_key("BOOKS_URL"));
     assert!(postgres.databases()[0].removed_at.is_some());
 }
+
+#[tokio::test]
+async fn the_database_of_another_app_is_attached_and_forked() {
+    let site = Site::start().await;
+    let cluster = &site.cluster;
+    for app in ["shop", "staging"] {
+        cluster.app(app).await;
+    }
+    let browser = site.login("ada", "admin", On::Team("default")).await;
+    browser.post("/apps/shop/data/providers/postgres", &[]).await;
+    let original = cluster.env("shop").await["DATABASE_URL"].clone();
+    let actions = browser.get("/apps/staging/data/existing?from=shop").await.attributes("action");
+    for (action, name) in [("/attach", "shared"), ("/fork", "")] {
+        let path = actions.iter().find(|path| path.ends_with(action)).unwrap();
+        let done = browser.post(path, &[("name", name)]).await;
+        assert_eq!(done.location, "/apps/staging/data", "{done:?}");
+    }
+    let env = cluster.env("staging").await;
+    assert_eq!(env["SHARED_URL"], original);
+    assert_ne!(env["DATABASE_URL"], original);
+    assert!(cluster.provider("postgres").connect(&env["DATABASE_URL"]).is_some());
+}
+
+#[tokio::test]
+async fn an_upload_stays_inside_its_volume() {
+    let site = Site::start().await;
+    let web = serde_json::json!({"args": ["web"], "volumes": [{"path": "/data"}]});
+    let release = serde_json::json!({"processes": {"web": web}});
+    site.cluster.app_with("shop", release, serde_json::json!({"web": 1})).await;
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    let actions = browser.get("/apps/shop/data").await.attributes("action");
+    let path = actions.iter().find(|path| path.ends_with("/upload")).unwrap();
+    for (name, directory, job, want) in [
+        ("a.txt", "/database", "web.1", "a directory below it"),
+        ("a.txt", "/data/../etc", "web.1", "a directory below it"),
+        ("../a.txt", "/data", "web.1", "Rename the file"),
+        ("a.txt", "/data/images", "web.9", "has no running job"),
+    ] {
+        let fields =
+            [("file_name", name), ("file_size", "0"), ("directory", directory), ("job", job)];
+        let refused = browser.upload(path, &fields, "").await;
+        assert!(refused.body.contains(want), "{refused:?}");
+    }
+}

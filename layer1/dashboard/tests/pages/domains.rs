@@ -81,3 +81,37 @@ async fn a_duplicate_domain_is_explained() {
         assert!(page.body.contains(text), "{page:?}");
     }
 }
+
+#[tokio::test]
+async fn restrictions_are_shown_and_changed() {
+    const PAGE: &str = "/apps/shop/domains";
+    let site = Site::start().await;
+    site.cluster.app("shop").await;
+    let admin = site.login("ada", "admin", On::App("shop")).await;
+    let route = async || site.cluster.api().app_routes("shop").await.unwrap().remove(0);
+    let id = route().await.id.unwrap();
+    let post = async |action: &str, fields: &[(&str, &str)]| {
+        admin.post(&format!("{PAGE}/{id}/{action}"), &[&[("_page", PAGE)], fields].concat()).await
+    };
+    for fields in [[("allow", "office"), ("rate_limit", "")], [("allow", ""), ("rate_limit", "9")]]
+    {
+        assert!(post("restrict", &fields).await.body.contains("aria-invalid"), "{fields:?}");
+    }
+    let added = post("users", &[("user", "ann")]).await.body;
+    let password = added.split_once("data-secret").unwrap().1.split_once("<code>").unwrap().1;
+    let limits = [("allow", "10.0.0.0/8, 192.0.2.7"), ("rate_limit", "100/m")];
+    assert_eq!(post("restrict", &limits).await.status, 303);
+    let user = route().await.settings.unwrap().users.remove(0);
+    assert!(user.is(b"ann", &password.as_bytes()[..32]), "another change keeps the password");
+
+    let page = site.login("bob", "viewer", On::App("shop")).await.get(PAGE).await.body;
+    for text in [">Restricted<", "from 10.0.0.0/8, 192.0.2.7", "password of ann", "send 100/m"] {
+        assert!(page.contains(text), "{text}: {page}");
+    }
+    assert!(!page.contains("Limit clients") && !page.contains(&user.digest), "{page}");
+
+    post("users/remove", &[("user", "ann")]).await;
+    post("restrict", &[("allow", ""), ("rate_limit", "")]).await;
+    let open = route().await;
+    assert!(open.rate_limit.is_none() && !open.settings.unwrap_or_default().restricts_access());
+}

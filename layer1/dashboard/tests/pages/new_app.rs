@@ -90,11 +90,10 @@ async fn a_failed_first_release_starts_when_it_gets_a_database() {
     eventually("the build runs", is_running).await;
     cluster.settle("shop").await;
     let page = browser.get("/apps/shop").await.body;
-    for text in
-        [">git.example.com/a<", ">dev<", ">abcdef0<", "Add the cart", "/deployments/redeploy"]
-    {
+    for text in [">git.example.com/a<", ">dev<", ">abcdef0<", "Add the cart"] {
         assert!(page.contains(text), "{text}: {page}");
     }
+    assert!(!page.contains("/deployments/redeploy") && !page.contains("/rebuild"), "{page}");
 }
 
 #[tokio::test]

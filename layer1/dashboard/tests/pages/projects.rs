@@ -1,6 +1,8 @@
 //! Templates and compose projects, from their forms to their deletion.
 
 use fixture::{FakeBuilder, JobBehaviour, On, eventually};
+use futures_util::{StreamExt as _, stream};
+use tokio::io::AsyncReadExt as _;
 
 use crate::browser::{Browser, Page, Site};
 
@@ -14,7 +16,7 @@ async fn finished(browser: &Browser, path: &str) -> Page {
 }
 
 /// Submits a form, and then again with the digest of the plan that it has returned.
-async fn deploy(browser: &Browser, path: &str, fields: &[(&str, &str)]) -> Page {
+pub(crate) async fn deploy(browser: &Browser, path: &str, fields: &[(&str, &str)]) -> Page {
     let digest = browser.post(path, fields).await.field("digest");
     let started = browser.post(path, &[fields, &[("digest", &digest)]].concat()).await;
     finished(browser, &started.location).await
@@ -164,4 +166,41 @@ async fn a_repository_with_a_compose_file_is_built_by_a_project_app() {
     assert_eq!(started.location, "/apps/shop/builds/1", "{started:?}");
     assert_eq!(api.app("shop").await.unwrap().compose_link().unwrap().project, "shop");
     assert_eq!(site.cluster.env("shop").await["A"], "1");
+}
+
+#[tokio::test]
+async fn a_project_has_one_log_and_is_started_without_a_rollback() {
+    let site = Site::start().await;
+    let (cluster, _builder) = (&site.cluster, FakeBuilder::start(&site.cluster).await);
+    let admin = site.login("ada", "admin", On::Team("default")).await;
+    let file = "services: {web: {image: 'shop:1'}, mail: {image: 'mail:1'}}";
+    let fields = [("_page", "/new/compose"), ("name", "shop"), ("compose", file)];
+    assert!(deploy(&admin, "/new/compose", &fields).await.body.contains("/projects/shop/logs"));
+    assert_eq!(admin.get("/projects/shop/logs").await.status, 200);
+
+    // The first stream that ends closes the response, so both stay open.
+    let log = async || {
+        let line = serde_json::json!({"msg": "ready", "source": "app", "stream": "stdout", "timestamp": "2026-01-01T00:00:00Z"});
+        let line = stream::iter([Ok::<_, std::io::Error>(format!("{line}\n"))]);
+        axum::body::Body::from_stream(line.chain(stream::pending()))
+    };
+    site.start_aggregator(axum::Router::new().route("/log/{app}", axum::routing::get(log))).await;
+    let (mut events, mut text) =
+        (admin.request("GET", "/projects/shop/logs/stream", "").await, String::new());
+    while !(text.contains(r#""origin":"web "#) && text.contains(r#""origin":"mail "#)) {
+        let mut bytes = Vec::new();
+        let read = tokio::time::timeout(fixture::DEADLINE, events.read_buf(&mut bytes)).await;
+        assert!(matches!(read, Ok(Ok(1..))), "{text}");
+        text += &String::from_utf8_lossy(&bytes);
+    }
+    drop(events);
+
+    admin.post("/projects/shop/stop", &[]).await;
+    let start = "/projects/shop/rollback/1";
+    assert!(finished(&admin, "/projects/shop").await.body.contains(start));
+    cluster.kill_worker().await;
+    let digest = admin.get(start).await.field("digest");
+    let started = admin.post(start, &[("digest", &digest)]).await;
+    let page = admin.get(&started.location).await.body;
+    assert!(page.contains(">Deploying<") && !page.contains("Rolling back"), "{page}");
 }

@@ -19,6 +19,7 @@ const FOR_VIEWERS: &[&str] = &[
     "/apps/shop/deployments",
     "/apps/shop/domains",
     "/apps/shop/environment",
+    "/apps/shop/files",
     "/apps/shop/logs",
     "/apps/shop/metrics",
     "/apps/shop/previews",
@@ -33,6 +34,7 @@ const FOR_VIEWERS: &[&str] = &[
 
 const FOR_ADMINS: &[&str] = &[
     "/apps/shop/access",
+    "/apps/shop/data/existing",
     "/apps/shop/deployments/new",
     "/apps/shop/drains",
     "/apps/shop/terminal",

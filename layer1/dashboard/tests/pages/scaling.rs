@@ -36,6 +36,8 @@ async fn deployers_change_each_part_of_a_scaling_policy() {
     for page in [
         post("sleep", &[("sleep_after", "soon")]).await,
         post("sleep", &[("sleep_after", "1s")]).await,
+        post("sleep", &[("sleep_after", "90")]).await,
+        post("sleep", &[("sleep_after", "1h30")]).await,
         post("autoscale", &range("1", "")).await,
         post("autoscale", &range("5", "50")).await,
     ] {

@@ -131,7 +131,8 @@ async fn show(page: AppPage, Path((_, id)): BuildPath) -> View {
         deployed.and_then(|release| Problem::from_release(&page, &release))
     };
     history::add_details(&page, std::slice::from_mut(&mut entry)).await;
-    let serving = status.ok().filter(|it| it.app.release == build.release && it.jobs.up > 0);
+    let current = status.ok().filter(|it| it.app.release == build.release);
+    let serving = current.filter(|it| it.jobs.up > 0 || it.jobs.sleeping);
     let link = serving.and_then(|status| links::of_app(&page.site.config, &status));
     render(&BuildPage { page, build, entry, link, problem })
 }

@@ -13,6 +13,7 @@ use kit_tls::Leaf;
 use serde::Deserialize;
 
 use super::links::{self, Link};
+use super::restrictions::Restrictions;
 use super::{capitalized, release};
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
@@ -46,6 +47,7 @@ struct Row {
     target: String,
     /// Whether it is below the cluster's domain.
     is_cluster_name: bool,
+    restrictions: Restrictions,
     /// Present for the route of a whole domain.
     certificate: Option<CertificateState>,
     /// The result of the DNS check, or why it failed. Absent if the route was not checked.
@@ -191,6 +193,7 @@ fn row(config: &Config, services: &[(String, String)], route: Route) -> Row {
         link: links::of_route(config, &summary),
         target: process.map_or(&route.service, |(_, process)| process).clone(),
         is_cluster_name: is_covered,
+        restrictions: Restrictions::new(&route),
         check: None,
         certificate: is_whole.then(|| certificate_state(&route)),
         route: route.without_secrets(),
@@ -244,14 +247,14 @@ fn certificate_state(route: &Route) -> CertificateState {
 type RoutePath = Path<(String, String)>;
 
 /// The route in the form that an update takes: without a certificate, it keeps the stored one.
-async fn find(api: &Client, app: &str, id: &str) -> Result<Route> {
+pub(super) async fn find(api: &Client, app: &str, id: &str) -> Result<Route> {
     let mut routes = api.app_routes(app).await?.into_iter();
     let route = routes.find(|route| route.id.as_ref().is_some_and(|it| it.as_str() == id));
     Ok(Route { certificate: None, ..route.ok_or(Error::NotFound)? })
 }
 
 /// Reports a change once the routers have applied it, or says that they have not.
-async fn applied(api: &Client, app: &str, change: String) -> Result<Done> {
+pub(super) async fn applied(api: &Client, app: &str, change: String) -> Result<Done> {
     let is_applied = api.wait_for_routers(app).await.is_ok_and(|it| it.unconfirmed.is_empty());
     let rest = if is_applied { "" } else { ", but not all routers have confirmed it yet" };
     Ok(Done::notice(format!("{change}{rest}.")))

@@ -6,6 +6,7 @@ mod deployments;
 mod domains;
 pub(crate) mod environment;
 pub(crate) mod examples;
+mod files;
 mod fixes;
 mod history;
 mod links;
@@ -16,6 +17,7 @@ mod problems;
 mod processes;
 mod release;
 mod remembered;
+mod restrictions;
 mod rollback;
 mod scaling;
 pub(crate) mod settings;
@@ -37,10 +39,12 @@ pub(super) fn routes() -> Routes {
         deployments::routes(),
         domains::routes(),
         environment::routes(),
+        files::routes(),
         fixes::routes(),
         list::routes(),
         overview::routes(),
         processes::routes(),
+        restrictions::routes(),
         rollback::routes(),
         scaling::routes(),
         settings::routes(),

@@ -270,7 +270,7 @@ async fn explain(page: &AppPage, release: &Release, problem: &AppProblem) -> Pro
         }
         ProblemKind::DeploymentFailed => failed_deployment(page, release, problem).await,
         ProblemKind::Alert => plain(
-            "This alert is firing.",
+            "This notice ends a few minutes after the problem does.",
             vec![link("View logs", "/logs"), link("View alerts", "/alerts")],
         ),
         ProblemKind::Certificate => {

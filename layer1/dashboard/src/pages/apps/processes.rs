@@ -21,11 +21,9 @@ const MAX_JOBS: usize = 10;
 
 pub(super) fn routes() -> Routes {
     Router::new()
-        .route("/apps/{app}/restart", post(restart_all))
         .route("/apps/{app}/processes/{name}/scale", post(scale))
         .route("/apps/{app}/processes/{name}/stop", post(stop))
         .route("/apps/{app}/processes/{name}/restart", post(restart))
-        .route("/apps/{app}/jobs/{name}/restart", post(restart))
         .route("/apps/{app}/jobs/{name}/kill", post(kill))
 }
 
@@ -51,6 +49,15 @@ impl Process {
 
     pub(super) fn suggested_count(&self) -> u32 {
         self.desired.max(1)
+    }
+
+    /// The arguments of `flynn restart`, with their labels.
+    pub(super) fn restart_targets(&self) -> Vec<(String, String)> {
+        let mut targets = vec![(self.name.clone(), format!("All jobs of {}", self.name))];
+        let jobs = self.jobs.iter().filter(|job| job.is_up);
+        targets.extend(jobs.map(|job| (job.name.clone(), format!("Only {}", job.name))));
+        targets.push((String::new(), "All jobs of the app".to_owned()));
+        targets
     }
 }
 
@@ -174,12 +181,10 @@ async fn set_count(api: &Client, app: &str, name: String, count: u32) -> Result<
     Ok(Done::notice(notice))
 }
 
-async fn restart_all(api: Api, Path(app): Path<String>) -> Result<Done> {
-    restart(api, Path((app, String::new()))).await
-}
-
-async fn restart(Api(api): Api, Path((app, target)): Target) -> Result<Done> {
-    let deployment = api.restart(&app, &target).await.map_err(release::refusal)?;
+/// An empty `target` selects all process types.
+async fn restart(Api(api): Api, Path((app, name)): Target, fields: Fields) -> Result<Done> {
+    let target = if fields.has("target") { fields.text("target") } else { name.as_str() };
+    let deployment = api.restart(&app, target).await.map_err(release::refusal)?;
     let warnings = deployment.restart.into_iter().flat_map(|restart| restart.warnings);
     Ok(Done::notice(
         warnings

@@ -97,8 +97,12 @@ async fn show(page: AppPage) -> View {
 type Target = Path<(String, String)>;
 
 async fn sleep(Api(api): Api, Path((app, name)): Target, fields: Fields) -> Result<Done> {
-    let seconds = parse_duration(fields.required("sleep_after")?)
-        .ok_or_else(|| Error::field("sleep_after", "Enter a duration such as 15m or 2h."))?;
+    let text = fields.required("sleep_after")?;
+    // A number without a unit would be seconds, where most visitors mean minutes.
+    let seconds = parse_duration(text).filter(|_| text.ends_with(char::is_alphabetic));
+    let invalid =
+        || Error::field("sleep_after", "Enter a duration with its unit, such as 15m or 2h.");
+    let seconds = seconds.ok_or_else(invalid)?;
     let after = Duration::from_secs(seconds.into());
     let policy =
         ScalingPolicy { sleep_after: Some(after.into()), ..policy(&api, &app, &name).await? };

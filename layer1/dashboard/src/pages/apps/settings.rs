@@ -1,4 +1,4 @@
-//! An app's settings: limits and health checks, the way it is deployed, maintenance mode, its name, team and deletion.
+//! An app's settings: commands, limits and health checks, the way it is deployed, maintenance mode, its name, team and deletion.
 
 use std::time::Duration;
 
@@ -7,8 +7,8 @@ use axum::Router;
 use axum::extract::Path;
 use controller_api::{
     AppInfo, AppUpdate, Deployment, HealthCheck, LimitError, LimitsChange, META_DEPLOY_BATCH_SIZE,
-    MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role, RunSettingsChange, Strategy,
-    parse_limit,
+    MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role, RunSetting, RunSettingsChange,
+    Strategy, command_text, parse_limit,
 };
 use kit_http::routing::{get, post};
 use kit_units::format_size;
@@ -44,6 +44,7 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/settings/clear-cache", post(clear_cache))
         .route("/apps/{app}/maintenance/on", post(start_maintenance))
         .route("/apps/{app}/maintenance/off", post(end_maintenance))
+        .route("/apps/{app}/processes/{name}/command", post(set_command))
         .route("/apps/{app}/processes/{name}/limits", post(set_limits))
         .route("/apps/{app}/processes/{name}/check", post(set_check))
         .route("/apps/{app}/processes/{name}/restart-after", post(set_restart_after))
@@ -62,6 +63,10 @@ struct Limit {
 
 struct Process {
     name: String,
+    /// The command that overrides the image's; empty without one.
+    command: String,
+    /// What the jobs run, if the release says so: the override, or else the process type's own command.
+    effective_command: String,
     limits: Vec<Limit>,
     /// `None` without a port to check.
     check: Option<HealthCheck>,
@@ -79,11 +84,19 @@ impl Process {
             Limit { name: kind.as_str(), label, hint, value: value.unwrap_or_default() }
         };
         let has_port = process.ports.iter().any(|port| port.service.is_some());
+        let settings = release.run_settings(name);
+        // A buildpack's process types all start through the same runner.
+        let own =
+            Some(&process.args).filter(|_| !release.is_slug() && settings.entrypoint.is_none());
+        let words = settings.entrypoint.iter().chain(settings.command.as_ref().or(own)).flatten();
+        let words: Vec<_> = words.map(|word| ui::command::quote(&ui::plain(word))).collect();
         Self {
             name: name.to_owned(),
+            command: settings.command.as_deref().map(command_text::format).unwrap_or_default(),
+            effective_command: words.join(" "),
             limits: LIMITS.map(limit).into(),
             check: has_port.then(|| process.check().cloned().unwrap_or_default()),
-            command_check: release.run_settings(name).check,
+            command_check: settings.check,
             restart_after: release
                 .has_check(name)
                 .then(|| release.restart_after(name).unwrap_or_default().as_secs()),
@@ -225,6 +238,21 @@ async fn show(page: AppPage) -> View {
 }
 
 type ProcessPath = Path<(String, String)>;
+
+/// An empty field returns to the command of the Procfile or the image.
+async fn set_command(
+    Api(api): Api,
+    Path((app, name)): ProcessPath,
+    fields: Fields,
+) -> Result<Done> {
+    let mut change = RunSettingsChange::default();
+    match fields.optional("command") {
+        Some(text) => change.set.command = Some(command_text::parse(text)),
+        None => change.unset.push(RunSetting::Command),
+    }
+    let started = api.change_run_settings(&app, &name, &change).await;
+    Ok(changed(started.map_err(release::refusal)?.as_ref()))
+}
 
 /// Changes the limits whose fields are sent and differ from what the page shows, which may be rounded.
 async fn set_limits(Api(api): Api, Path((app, name)): ProcessPath, fields: Fields) -> Result<Done> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::{AppSource, PROJECT_PATH, Release, SourceKind};
+use controller_api::{AppInfo, AppSource, PROJECT_PATH, ProcessMetrics, Release, SourceKind};
 
 use super::history::History;
 use super::remembered;
@@ -74,8 +74,7 @@ impl SourceSummary {
 pub(super) struct Load {
     /// Those of the last 24 hours, and the share of server errors if there were any.
     pub(super) requests: Option<(String, String)>,
-    /// What the jobs use now, and the sum of their limits.
-    pub(super) memory: Option<(String, String)>,
+    processes: Vec<ProcessMetrics>,
 }
 
 impl Load {
@@ -93,13 +92,18 @@ impl Load {
                 (failed > 0.0).then(|| format!("{:.1}% failed", 100.0 * failed / all.max(failed)));
             (Unit::Count.format(all), share.unwrap_or_default())
         });
-        let memory = current.ok().and_then(Result::ok).and_then(|current| {
-            let jobs = current.processes.iter().flat_map(|process| &process.jobs);
-            let used: f64 = jobs.clone().map(|job| job.memory_bytes as f64).sum();
-            let limit: f64 = jobs.map(|job| job.memory_limit_bytes as f64).sum();
-            let limit = (limit > 0.0).then(|| format!("of {}", Unit::Bytes.format(limit)));
-            (used > 0.0).then(|| (Unit::Bytes.format(used), limit.unwrap_or_default()))
-        });
-        Self { requests, memory }
+        let processes = current.ok().and_then(Result::ok).map(|current| current.processes);
+        Self { requests, processes: processes.unwrap_or_default() }
+    }
+
+    /// What the jobs of the app's process types use now, and the sum of their limits. Builds and one-off jobs have
+    /// limits of their own.
+    pub(super) fn memory(&self, info: &AppInfo) -> Option<(String, String)> {
+        let own = self.processes.iter().filter(|it| info.processes.contains_key(&it.process_type));
+        let jobs = own.flat_map(|process| &process.jobs);
+        let used: f64 = jobs.clone().map(|job| job.memory_bytes as f64).sum();
+        let limit: f64 = jobs.map(|job| job.memory_limit_bytes as f64).sum();
+        let limit = (limit > 0.0).then(|| format!("of {}", Unit::Bytes.format(limit)));
+        (used > 0.0).then(|| (Unit::Bytes.format(used), limit.unwrap_or_default()))
     }
 }

@@ -9,7 +9,8 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::Router;
-use controller_api::{BackupSchedule, Run};
+use controller_api::{BackupSchedule, Client, Run, Timestamp};
+use kit_backup::age::Identity;
 use kit_http::routing::get;
 
 use self::continuous::Continuous;
@@ -75,6 +76,25 @@ fn bucket_variables(fields: &Fields) -> BTreeMap<String, String> {
 
 fn require_credentials(fields: &Fields) -> Result<()> {
     fields.required("key").and(fields.required("secret")).map(drop)
+}
+
+/// A new age key pair: the private key, and the public one.
+fn generate_key() -> Result<(String, String)> {
+    let pair = Identity::generate().and_then(|it| Ok((it.expose(), it.recipient()?.to_string())));
+    pair.map_err(|error| {
+        tracing::error!(%error, "cannot generate an age key");
+        Error::Internal
+    })
+}
+
+/// The start of the last stored backup, and whether it or a later attempt has an error.
+pub(super) async fn latest(api: &Client) -> Result<(Option<Timestamp>, bool)> {
+    let (schedule, entries) = tokio::try_join!(schedule::find(api), history::read(api, None))?;
+    let stored = entries.iter().position(|entry| entry.restore.is_some());
+    let mut since = entries.iter().take(stored.map_or(entries.len(), |index| index + 1));
+    let has_failed = since.any(|entry| !entry.error.is_empty())
+        || schedule.is_some_and(|schedule| schedule.backup_error().is_some());
+    Ok((stored.and_then(|index| entries[index].started_at), has_failed))
 }
 
 async fn show(page: Page) -> View {

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod findings;
 mod hosts;
+pub(super) mod summary;
 
 use crate::Routes;
 

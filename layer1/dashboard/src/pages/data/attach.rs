@@ -58,14 +58,14 @@ pub(super) async fn run(
     .await
 }
 
-fn where_url_is(operation: &Operation) -> String {
+pub(super) fn where_url_is(operation: &Operation) -> String {
     match operation.variables.as_slice() {
         [] => "Its variables are set.".to_owned(),
         urls => format!("Its URL is in {}.", urls.join(" and ")),
     }
 }
 
-fn name(fields: &Fields) -> Result<Option<String>> {
+pub(super) fn name(fields: &Fields) -> Result<Option<String>> {
     let invalid =
         |_| Error::field("name", "Enter a letter followed by letters, digits or underscores.");
     fields.optional("name").map(variables::parse_name).transpose().map_err(invalid)

@@ -3,9 +3,11 @@
 mod attach;
 mod contents;
 mod database;
+mod existing;
 mod rotation;
 mod servers;
 mod steps;
+mod upload;
 mod volumes;
 
 use std::time::Duration;
@@ -30,8 +32,10 @@ pub(super) fn routes() -> Routes {
         attach::routes(),
         contents::routes(),
         database::routes(),
+        existing::routes(),
         rotation::routes(),
         servers::routes(),
+        upload::routes(),
         volumes::routes(),
     ];
     routes.into_iter().fold(Routes::new().route("/apps/{app}/data", get(show)), Routes::merge)
@@ -203,7 +207,8 @@ async fn show(page: AppPage) -> View {
     let (own, mut offers) = tokio::join!(own, offers);
     let (databases, volumes, release) = own?;
     let removed = offers.iter_mut().flat_map(|offer| std::mem::take(&mut offer.removed)).collect();
-    let volumes = volumes::rows(&release, volumes);
+    let mut volumes = volumes::rows(&release, volumes);
+    upload::add_targets(&page, &mut volumes).await;
     let process_types = release.processes.into_keys().collect();
     render(&DataPage {
         can_manage: can_manage(&page),

@@ -47,6 +47,10 @@ pub(super) struct Row {
     pub(super) kept_until: Option<Timestamp>,
     /// Set for a shared volume: where the release mounts it, as `TYPE:PATH`.
     pub(super) mounts: Option<Vec<String>>,
+    /// A place where the release mounts it for writing: the process type and the path.
+    pub(super) writable_at: Option<(String, String)>,
+    /// The jobs through which a file can be uploaded.
+    pub(super) upload_jobs: Vec<String>,
     is_of_other_app: bool,
     /// The host that it is moving to, or that a removed one was moved to.
     move_target: Option<String>,
@@ -106,6 +110,9 @@ pub(super) fn rows(release: &Release, mut volumes: Vec<Volume>) -> Vec<Row> {
             };
             let row = rows.entry((false, key)).or_default();
             (row.bytes, row.is_declared) = (row.bytes.max(volume.size), true);
+            if !volume.read_only {
+                row.writable_at = Some((process_type.clone(), volume.path.clone()));
+            }
             row.is_of_other_app = !volume.app.is_empty();
             if !name.is_empty() {
                 let mode = if volume.read_only { " (read-only)" } else { "" };

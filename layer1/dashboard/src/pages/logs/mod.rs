@@ -1,7 +1,8 @@
-//! An app's log: live, or searched in the hosts' files. `assets/logs.js` shows the lines that `stream` sends.
+//! The log of an app or a project: live, or searched in the hosts' files. `assets/logs.js` shows the lines that `stream` sends.
 
 pub(crate) mod level;
 pub(crate) mod names;
+mod project;
 pub(crate) mod stream;
 
 use askama::Template;
@@ -37,6 +38,7 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/logs", get(show))
         .route("/apps/{app}/logs/stream", get(stream::get))
         .route("/apps/{app}/logs/router/{state}", post(switch_router_lines))
+        .merge(project::routes())
 }
 
 /// The query of the page and of its stream. Empty values select everything.
@@ -72,6 +74,20 @@ impl Filter {
             query.push(("source", "app,flynn".to_owned()));
         }
         query
+    }
+
+    fn periods(&self) -> Vec<Choice> {
+        let Filter { since, until, .. } = self;
+        let named = PERIODS.iter().map(|period| (period.0, period.1));
+        let all = [("", "Live")].into_iter().chain(named).chain([(ALL, "All stored lines")]);
+        let mut options: Vec<Choice> = all
+            .map(|(value, label)| (value.into(), label.into(), value == since && until.is_empty()))
+            .collect();
+        if options.iter().all(|option| !option.2) {
+            let value = if since.is_empty() { ALL } else { since };
+            options.push((value.to_owned(), "Selected period".to_owned(), true));
+        }
+        options
     }
 
     /// The controller's parameters `since` and `until`.
@@ -129,18 +145,12 @@ impl LogsPage {
         options.into_iter().map(choice).collect()
     }
 
-    fn periods(&self) -> Vec<Choice> {
-        let Filter { since, until, .. } = &self.filter;
-        let named = PERIODS.iter().map(|period| (period.0, period.1));
-        let all = [("", "Live")].into_iter().chain(named).chain([(ALL, "All stored lines")]);
-        let mut options: Vec<Choice> = all
-            .map(|(value, label)| (value.into(), label.into(), value == since && until.is_empty()))
-            .collect();
-        if options.iter().all(|option| !option.2) {
-            let value = if since.is_empty() { ALL } else { since };
-            options.push((value.to_owned(), "Selected period".to_owned(), true));
-        }
-        options
+    fn name(&self) -> &str {
+        &self.page.app.name
+    }
+
+    fn stream_path(&self) -> String {
+        self.page.link("/logs/stream")
     }
 
     fn command(&self) -> Command {

@@ -4,6 +4,7 @@
 use axum::extract::{Path, Query};
 use axum::response::Response;
 use controller_api::{Client, LogLine, LogSearchEvent};
+use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
 use kit_http::sse::{self, Event};
 use serde::Serialize;
@@ -11,7 +12,7 @@ use serde::Serialize;
 use super::level::Level;
 use super::names::JobNames;
 use super::{Filter, MAX_ROWS, sortable};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::ui;
 use crate::visitor::Api;
 
@@ -22,21 +23,23 @@ pub const MAX_LINE: usize = 1 << 20;
 const SEARCH_BATCH: usize = 50;
 
 #[derive(Debug, Default, Serialize)]
-struct Batch {
-    lines: Vec<Line>,
+pub(super) struct Batch {
+    pub(super) lines: Vec<Line>,
     /// The times of the oldest and the newest line, including those that the text filter removed.
-    covers: Option<(String, String)>,
-    warnings: Vec<String>,
+    pub(super) covers: Option<(String, String)>,
+    pub(super) warnings: Vec<String>,
     /// Nothing follows, so the page must not reconnect.
-    is_last: bool,
+    pub(super) is_last: bool,
 }
 
+pub(super) type Batches = BoxStream<'static, Batch>;
+
 #[derive(Debug, Serialize)]
-struct Line {
+pub(super) struct Line {
     time: String,
     /// Lines with the same key arrive in the order of their times.
     key: String,
-    origin: String,
+    pub(super) origin: String,
     /// `flynn`, `stdout` or `stderr`.
     kind: &'static str,
     level: Level,
@@ -76,25 +79,38 @@ pub(super) async fn get(
     Path(app): Path<String>,
     Query(filter): Query<Filter>,
 ) -> Result<Response> {
-    let is_search = filter.is_search();
-    let response = match is_search {
-        true => search(&api, &app, &filter).await,
-        false => follow(&api, &app, filter).await,
-    };
-    // A script cannot read the body of a failed event stream.
-    response.or_else(|error| match error.status().as_u16() {
-        401 => Err(error),
-        500.. if !is_search => Err(error),
-        _ => {
-            let batch =
-                Batch { warnings: vec![error.message()], is_last: true, ..Batch::default() };
-            Ok(sse::response(stream::iter([Event::json(&batch)])))
-        }
-    })
+    respond(open(&api, &app, &filter, MAX_ROWS).await, &filter)
 }
 
-async fn follow(api: &Client, app: &str, filter: Filter) -> Result<Response> {
-    let replayed = if filter.grep.is_empty() { MAX_ROWS } else { BUFFERED_LINES };
+/// `rows` is the number of lines that a replay or a search should fill.
+pub(super) async fn open(api: &Client, app: &str, filter: &Filter, rows: usize) -> Result<Batches> {
+    match filter.is_search() {
+        true => search(api, app, filter, rows).await,
+        false => follow(api, app, filter, rows).await,
+    }
+}
+
+/// Whether the page gets this error as a status, and connects again or logs in.
+pub(super) fn is_retried(error: &Error, filter: &Filter) -> bool {
+    error.status().as_u16() == 401 || (error.status().is_server_error() && !filter.is_search())
+}
+
+pub(super) fn respond(batches: Result<Batches>, filter: &Filter) -> Result<Response> {
+    let batches = match batches {
+        Ok(batches) => batches,
+        Err(error) if is_retried(&error, filter) => return Err(error),
+        // A script cannot read the body of a failed event stream.
+        Err(error) => {
+            let batch =
+                Batch { warnings: vec![error.message()], is_last: true, ..Batch::default() };
+            stream::iter([batch]).boxed()
+        }
+    };
+    Ok(sse::response(batches.map(|batch| Event::json(&batch))))
+}
+
+async fn follow(api: &Client, app: &str, filter: &Filter, rows: usize) -> Result<Batches> {
+    let replayed = if filter.grep.is_empty() { rows } else { BUFFERED_LINES };
     let mut query = filter.sources();
     query.extend([
         ("follow", "true".into()),
@@ -110,9 +126,9 @@ async fn follow(api: &Client, app: &str, filter: Filter) -> Result<Response> {
         let covers = times().min().map(sortable).zip(times().max().map(sortable));
         let lines = convert(&lines, &grep, &mut names).await;
         let batch = Batch { lines, covers, ..Batch::default() };
-        Some((Event::json(&batch), (chunks, rest, names, grep)))
+        Some((batch, (chunks, rest, names, grep)))
     });
-    Ok(sse::response(batches))
+    Ok(batches.boxed())
 }
 
 /// Removes the complete lines from `buffer`. `None` if it contains something else than lines.
@@ -124,9 +140,9 @@ pub fn take_lines(buffer: &mut Vec<u8>) -> Option<Vec<LogLine>> {
     (buffer.len() <= MAX_LINE).then_some(lines)
 }
 
-async fn search(api: &Client, app: &str, filter: &Filter) -> Result<Response> {
+async fn search(api: &Client, app: &str, filter: &Filter, rows: usize) -> Result<Batches> {
     let mut query = [filter.sources(), filter.period()?].concat();
-    query.extend([("grep", filter.grep.clone()), ("lines", MAX_ROWS.to_string())]);
+    query.extend([("grep", filter.grep.clone()), ("lines", rows.to_string())]);
     query.push(("ignore_case", "true".into()));
     let events = api.search_log(app, &query).await?;
     let batches = stream::unfold(Some((events, JobNames::new(api, app))), async |state| {
@@ -146,7 +162,8 @@ async fn search(api: &Client, app: &str, filter: &Filter) -> Result<Response> {
             }
         }
         batch.lines = convert(&lines, "", &mut names).await;
-        Some((Event::json(&batch), (!batch.is_last).then_some((events, names))))
+        let next = (!batch.is_last).then_some((events, names));
+        Some((batch, next))
     });
-    Ok(sse::response(batches))
+    Ok(batches.boxed())
 }

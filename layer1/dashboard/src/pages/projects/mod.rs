@@ -84,11 +84,11 @@ fn running(project: &ComposeProject) -> Option<&ComposeOperation> {
 }
 
 /// The state of an operation that is running or has failed, or else that of the worst service.
-fn badge(project: &ComposeProject) -> Badge {
+pub(super) fn badge(project: &ComposeProject) -> Badge {
     let Some(operation) = &project.operation else { return state_badge(AppState::Empty) };
     let (doing, failed) = match operation.action {
-        ComposeAction::Up => ("Deploying", "Deployment failed"),
-        ComposeAction::Rollback => ("Rolling back", "Rollback failed"),
+        // A rollback deploys any kept revision: that of the current one starts a stopped project.
+        ComposeAction::Up | ComposeAction::Rollback => ("Deploying", "Deployment failed"),
         ComposeAction::Down => ("Stopping", "Stopping failed"),
     };
     match (&operation.finished_at, &operation.error) {
@@ -122,7 +122,7 @@ fn web_url(config: &Config, url: &str) -> Option<String> {
     Some(if is_complete { url.to_owned() } else { format!("{scheme}://{host}:{port}{path}") })
 }
 
-fn main_url(config: &Config, project: &ComposeProject) -> Option<String> {
+pub(super) fn main_url(config: &Config, project: &ComposeProject) -> Option<String> {
     let services = project.services.iter();
     let services = services.clone().filter(|service| service.name == "web").chain(services);
     services.flat_map(|service| &service.urls).find_map(|url| web_url(config, url))

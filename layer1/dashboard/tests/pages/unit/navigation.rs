@@ -22,6 +22,7 @@ fn a_page_selects_its_section_and_the_tabs_that_the_role_allows() {
             "/apps/a/deployments [*History, Previews, Repository] guide/builds /deployments",
         ),
         ("/drains", Admin, "/apps/a/logs [Output, *Log drains] guide/drains "),
+        ("/scaling", Viewer, "/apps/a/scaling [] guide/scaling /scaling"),
         ("/logs", Viewer, "/apps/a/logs [] guide/logs /logs"),
         ("/schedules/runs/1", Viewer, "/apps/a/schedules [] guide/cron /schedules"),
         ("/schedules", Deployer, "/apps/a/terminal [Terminal, *Schedules] guide/cron /schedules"),

@@ -103,19 +103,31 @@ async fn turn_on(Api(api): Api, fields: Fields) -> Result<Done> {
     let mut set = super::bucket_variables(&fields);
     set.insert("BACKUP_TO".to_owned(), location);
     set.insert("BACKUP_KEEP_DAYS".to_owned(), days.to_string());
-    set.extend(key.map(|key| ("BACKUP_KEYS".to_owned(), key.to_owned())));
     let current = api.app_release(APP).await?.env;
-    if !keeps_keys(current.get("BACKUP_KEYS").map_or("", String::as_str), key) {
+    let stored = current.get("BACKUP_KEYS").map_or("", String::as_str);
+    if !keeps_keys(stored, key) {
         let text = "Earlier backups need the stored key. Leave this empty to keep it, or enter it after the new one.";
         return Err(Error::field("identity", text));
     }
+    let generated = fields.has("generate_key").then(super::generate_key).transpose()?;
+    // The first key encrypts, and the others decrypt earlier files.
+    let keys = match &generated {
+        Some((new, _)) => Some(format!("{new} {}", key.unwrap_or(stored)).trim_end().to_owned()),
+        None => key.map(str::to_owned),
+    };
+    set.extend(keys.map(|keys| ("BACKUP_KEYS".to_owned(), keys)));
     let unset = current
         .into_keys()
         .filter(|name| name.starts_with("AWS_") && !set.contains_key(name))
         .collect();
     api.change_env(APP, &EnvChange { set, unset, ..EnvChange::default() }).await?;
     scale(&api, 1).await?;
-    Ok(Done::notice("Continuous backup is starting. This page shows whether the bucket works."))
+    let notice = "Continuous backup is starting. This page shows whether the bucket works.";
+    let advice = "Keep this private key outside the cluster: nothing can be restored without it.";
+    Ok(match generated {
+        Some((private, _)) => Done::secret(format!("{notice} {advice}"), private),
+        None => Done::notice(notice),
+    })
 }
 
 pub fn keeps_keys(stored: &str, entered: Option<&str>) -> bool {

@@ -56,6 +56,12 @@ impl SchedulePage {
         }
     }
 
+    /// The zone field's only option, until `assets/schedules.js` adds the others.
+    fn zone(&self) -> &str {
+        let zone = self.page.failure().and_then(|failure| failure.fields.optional("timezone"));
+        zone.unwrap_or(&self.schedule.settings.timezone)
+    }
+
     fn command(&self) -> Command {
         let command = self.page.command("cluster backup schedule");
         command
@@ -89,7 +95,7 @@ async fn save(Api(api): Api, fields: Fields) -> Result<Done> {
         let message = "Enter public keys, which begin with age1. Keep the private key to yourself.";
         return Err(Error::field("encrypt_to", message));
     }
-    let settings = BackupSettings {
+    let mut settings = BackupSettings {
         location: super::bucket_location(&fields)?.to_owned(),
         keep: fields.parse("keep", "a number from 1 to 65535")?,
         schedule: fields.required("schedule")?.to_owned(),
@@ -104,8 +110,16 @@ async fn save(Api(api): Api, fields: Fields) -> Result<Done> {
         true => variables.clear(),
         false => super::require_credentials(&fields)?,
     }
+    let pair = fields.has("generate_key").then(super::generate_key).transpose()?;
+    settings.encrypt_to.extend(pair.iter().map(|(_, public)| public.clone()));
     api.set_backup_schedule(&BackupScheduleUpdate { settings, variables }).await?;
-    Ok(Done::notice("The bucket works, and the schedule is saved.").go_to(PATH))
+    Ok(match pair {
+        Some((private, _)) => Done::secret(
+            "The schedule is saved. Keep this private key outside the cluster, for example in a password manager: a restore needs it, and it is not shown again.",
+            private,
+        ),
+        None => Done::notice("The bucket works, and the schedule is saved.").go_to(PATH),
+    })
 }
 
 async fn remove(Api(api): Api) -> Result<Done> {
