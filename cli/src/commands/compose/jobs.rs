@@ -133,7 +133,7 @@ pub(super) async fn restart(
     context: &mut Context<'_>,
 ) -> Result<()> {
     for ComposeService { name, app, jobs, .. } in status::find(project, names, context).await? {
-        if jobs.desired > 0 {
+        if jobs.desired > 0 || jobs.sleeping {
             context.stderr(format!("{name}:"))?;
             context.args.app = Some(app);
             Box::pin(restart::run(parse(Vec::new())?, context)).await?;
