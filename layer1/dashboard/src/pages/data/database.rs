@@ -81,15 +81,6 @@ impl DatabasePage {
         self.engine == Some(DatabaseEngine::POSTGRES)
     }
 
-    fn console_command(&self) -> Command {
-        self.command(match self.database.provider.as_str() {
-            "postgres" => "psql",
-            "redis" => "redis-cli",
-            "mongodb" => "mongo",
-            _ => "console",
-        })
-    }
-
     fn dump_command(&self) -> Command {
         let extension = super::contents::dump_extension(&self.database.provider);
         self.command("dump -f").arg(format!("{}.{extension}", self.page.app.name))
