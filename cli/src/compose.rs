@@ -23,13 +23,13 @@ pub(crate) struct PlacementArgs {
 pub(crate) struct UpdateArgs {
     /// Pull and build all images again
     #[arg(long, value_name = "policy", num_args = 0..=1, default_missing_value = "always", value_parser = ["always", "missing"])]
-    pull: Option<String>,
+    pub(crate) pull: Option<String>,
     /// Delete the services that have left the project and have no data
     #[arg(long)]
-    remove_orphans: bool,
+    pub(crate) remove_orphans: bool,
     /// With --remove-orphans, also delete those that have volumes or databases
     #[arg(long, requires = "remove_orphans")]
-    volumes: bool,
+    pub(crate) volumes: bool,
     #[command(flatten)]
     pub(crate) consent: ConsentArgs,
 }
