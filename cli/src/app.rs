@@ -1,7 +1,8 @@
 //! What several commands read, check and say about an app.
 
 use controller_api::{
-    AppInfo, Membership, ProcessCounts, Release, ResourceSummary, RouteKind, RouteSummary, Volume,
+    AppInfo, AppProblem, AppState, AppStatus, Membership, ProblemKind, ProcessCounts, Release,
+    ResourceSummary, RouteKind, RouteSummary, Volume,
 };
 
 use crate::connection::{Controller, optional};
@@ -80,6 +81,22 @@ pub(crate) fn web_url(cluster: &Cluster, routes: &[RouteSummary]) -> Option<Stri
         _ if route.has_certificate => format!("https://{route}"),
         _ => format!("http://{route}"),
     })
+}
+
+/// An app's state. One whose jobs are all asleep is not stopped.
+pub(crate) fn describe_state(AppStatus { state, jobs, .. }: &AppStatus) -> String {
+    let is_idle = matches!(state, AppState::Stopped | AppState::Running) && jobs.desired == 0;
+    if is_idle && jobs.sleeping { "sleeping".to_owned() } else { state.to_string() }
+}
+
+pub(crate) fn describe_problem(AppProblem { kind, subject, cause, .. }: &AppProblem) -> String {
+    if *kind == ProblemKind::BuildFailed {
+        format!("build {subject} failed: {cause}")
+    } else if *kind == ProblemKind::DeploymentFailed {
+        format!("deploying {subject} failed: {cause}")
+    } else {
+        format!("{subject}: {cause}")
+    }
 }
 
 pub(crate) fn describe_resource(resource: &ResourceSummary) -> String {

@@ -3,9 +3,11 @@
 //! status 1.
 
 pub(crate) mod app_option;
+mod grammar;
+pub(crate) mod options;
 mod usage_error;
 
-use clap::{Command as ClapCommand, Parser};
+use clap::{ArgMatches, Command as ClapCommand, Parser};
 
 use crate::error::Error;
 
@@ -109,44 +111,39 @@ fn attached_value(word: &str) -> Option<&str> {
 
 /// Parses a command's own arguments.
 pub fn parse<T: Parser>(name: &'static str, rest: &[String]) -> Result<T, EarlyExit> {
-    let mut command = definition::<T>(name);
-    let parsed =
-        command.try_get_matches_from_mut(rest).and_then(|matches| T::from_arg_matches(&matches));
+    parse_with(definition::<T>(name), rest, T::from_arg_matches)
+}
+
+/// Parses the words with a definition, and converts the result.
+pub(crate) fn parse_with<T>(
+    mut command: ClapCommand,
+    rest: &[String],
+    convert: fn(&ArgMatches) -> Result<T, clap::Error>,
+) -> Result<T, EarlyExit> {
+    let parsed = command.try_get_matches_from_mut(rest).and_then(|matches| convert(&matches));
     parsed.map_err(|error| {
         if error.kind() == clap::error::ErrorKind::DisplayHelp {
-            EarlyExit::help(error.to_string())
-        } else {
-            let reason = usage_error::describe(&error, name);
-            EarlyExit::bad_usage(&render_usage(&mut command), Some(reason))
+            return EarlyExit::help(error.to_string());
         }
+        let usage = command.get_overridden_usage().map(|usage| format!("usage: {usage}"));
+        let reason = usage_error::describe(&error, command.get_name());
+        EarlyExit::bad_usage(&usage.unwrap_or_default(), Some(reason))
     })
 }
 
 /// The definition of a command whose arguments are `T`.
 pub(crate) fn definition<T: Parser>(name: &'static str) -> ClapCommand {
-    let prefixes = |command: ClapCommand| {
-        command.infer_long_args(true).args_override_self(true).disable_help_subcommand(true)
-    };
-    let full_name = format!("flynn {name}");
-    let mut command = T::command();
+    let command = grammar::apply(T::command(), name);
     // Further lines of the usage go below the first, which follows `Usage: `.
-    if let Some(usage) = command.get_overridden_usage().map(ToString::to_string) {
-        let lines: Vec<&str> = usage.lines().map(str::trim).collect();
-        command = command.override_usage(lines.join("\n       "));
-    }
-    prefixes(command)
+    let usage = grammar::usage(&command, name).join("\n       ");
+    command
+        .override_usage(usage)
+        .infer_long_args(true)
+        .args_override_self(true)
         .name(name)
-        .bin_name(full_name)
+        .bin_name(format!("flynn {name}"))
         .no_binary_name(true)
         .term_width(100)
         .color(clap::ColorChoice::Never)
         .disable_version_flag(true)
-        .mut_subcommands(prefixes)
-}
-
-/// `usage: flynn ps …`, further lines below each other.
-fn render_usage(command: &mut ClapCommand) -> String {
-    let usage = command.render_usage().to_string();
-    let lines: Vec<&str> = usage.trim_start_matches("Usage:").lines().map(str::trim).collect();
-    format!("usage: {}", lines.join("\n       "))
 }

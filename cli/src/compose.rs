@@ -55,26 +55,9 @@ impl PlacementArgs {
     }
 }
 
-/// The error of a request about projects or templates. A missing endpoint has no kind of object.
+/// The error of a request about projects or templates.
 pub(crate) fn failed(error: ClientError) -> Error {
-    match error.missing_kind() {
-        Some(_) => error.into(),
-        None if error.is_not_found() => {
-            Error::msg("this cluster supports neither compose projects nor templates")
-                .hint("update the cluster")
-        }
-        None => Error::from(error).plain(),
-    }
-}
-
-/// For `map_err` on a request to an endpoint that older controllers lack.
-pub(crate) fn too_old_to(action: &str) -> impl FnOnce(ClientError) -> Error {
-    move |error| match error.missing_kind() {
-        None if error.is_not_found() => {
-            Error::msg(format!("this cluster's version cannot {action}")).hint("update the cluster")
-        }
-        Some(_) | None => failed(error),
-    }
+    Error::requiring("compose projects and templates", error)
 }
 
 /// The response about one project. It tells a missing project from a controller without the endpoint.

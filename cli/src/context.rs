@@ -48,7 +48,7 @@ impl Context<'_> {
 
     /// Writes values that scripts read back: exactly, unless stdout is a terminal.
     pub(crate) fn print_values(&mut self, text: &str) -> Result<()> {
-        if self.environment.prints_to_terminal { self.print(text) } else { self.print_raw(text) }
+        if self.is_terminal() { self.print(text) } else { self.print_raw(text) }
     }
 
     /// Writes a job's output, or the client's own control sequences, unfiltered.
@@ -66,6 +66,11 @@ impl Context<'_> {
     /// A line on stderr, where confirmations go.
     pub(crate) fn stderr(&mut self, line: impl Display) -> Result<()> {
         write_all(self.streams.err, printable(&without_colors(&format!("{line}\n"))))
+    }
+
+    /// A line on stderr for each warning.
+    pub(crate) fn warn(&mut self, warnings: impl IntoIterator<Item: Display>) -> Result<()> {
+        warnings.into_iter().try_for_each(|text| self.stderr(format!("warning: {text}")))
     }
 
     /// Reads a UTF-8 or UTF-16 file, or stdin for `-`.
@@ -155,6 +160,31 @@ impl Context<'_> {
     pub(crate) fn controller_and_app(&self) -> Result<(Controller, String)> {
         let Target { cluster, app } = self.target()?;
         Ok((self.connect(&cluster)?, app?))
+    }
+
+    /// The controller, and the app unless `--all-apps` is given.
+    pub(crate) fn controller_and_scope(
+        &self,
+        all_apps: bool,
+    ) -> Result<(Controller, Option<String>)> {
+        match (all_apps, self.names_app) {
+            (true, true) => Err(Error::msg("--all-apps cannot be used with -a")),
+            (true, false) => Ok((self.controller()?, None)),
+            (false, _) => {
+                self.controller_and_app().map(|(controller, app)| (controller, Some(app)))
+            }
+        }
+    }
+
+    /// The value of `--team`, or else the app's team.
+    pub(crate) async fn team(&self, option: Option<String>) -> Result<String> {
+        if let Some(team) = option {
+            return Ok(team);
+        }
+        let no_app =
+            |_| Error::msg("no team was given").hint("use --team, or -a with one of its apps");
+        let (controller, app) = self.controller_and_app().map_err(no_app)?;
+        Ok(controller.app(&app).await?.team_name().to_owned())
     }
 }
 

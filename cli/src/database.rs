@@ -72,7 +72,6 @@ pub(crate) struct Console {
 pub(crate) enum Action {
     /// Dump the database
     Dump {
-        /// Do not show progress
         #[arg(short, long)]
         quiet: bool,
         /// Output file (default: standard output)
@@ -83,7 +82,6 @@ pub(crate) enum Action {
     ///
     /// The dump may be compressed with gzip, bzip2, xz or zstd, and be in a tar or zip file.
     Restore {
-        /// Do not show progress
         #[arg(short, long)]
         quiet: bool,
         /// Input file, or the directory of mongodump (default: standard input)
@@ -111,13 +109,11 @@ pub(crate) enum Action {
 pub(crate) enum Common {
     /// Show the database's version, size, connections, servers and last backup
     Info {
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
     /// Delete all data of the database, and keep its credentials
     Reset {
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
         /// The database's variable, such as DATABASE_URL; the same as --db
@@ -132,7 +128,6 @@ pub(crate) enum Common {
     },
     /// Show the database servers: roles, replication lag and the last failover
     Status {
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -160,30 +155,6 @@ impl Common {
             Self::Failover(args) => servers::fail_over(engine, args, db, context).await,
         }
     }
-}
-
-/// The usage of the command of an engine that has only the shared commands and a console.
-pub(crate) fn usage(engine: &Engine, console: &str) -> String {
-    let console = format!("{console} [--] [<argument>...]");
-    usage_with(
-        engine,
-        &[&console, "dump [-q] [-f <file>]", "restore [-q] [-f <file>]", "fork [-y] <app>"],
-    )
-}
-
-/// The usage of an engine's command: its own lines, then those that all engines have.
-pub(crate) fn usage_with(engine: &Engine, own: &[&str]) -> String {
-    let common = [
-        "info [--json]",
-        "reset [-y] [<name>]",
-        "tunnel [-p <port>]",
-        "status [--json]",
-        "failover [--to <server>]",
-        "failover --alone [--to <server>] [--accept-loss]",
-        "credentials rotate [-y] [--dry-run] [--update <app>]... [--update-shared <team>]...",
-    ];
-    let lines = own.iter().chain(&common).map(|line| format!("flynn {} {line}", engine.command));
-    lines.collect::<Vec<_>>().join("\n")
 }
 
 pub(crate) async fn run(

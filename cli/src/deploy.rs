@@ -47,6 +47,21 @@ pub(crate) async fn current_as<T: DeserializeOwned>(
     }
 }
 
+/// A release for a message: its number on a terminal, and otherwise its ID.
+pub(crate) async fn name(controller: &Controller, id: &ReleaseId, context: &Context<'_>) -> String {
+    if context.is_terminal()
+        && let Ok(release) = controller.release(id).await
+    {
+        return release.label();
+    }
+    id.to_string()
+}
+
+/// Tells scripts the ID of a release whose number has been printed.
+pub(crate) fn print_id(id: &ReleaseId, context: &mut Context<'_>) -> Result<()> {
+    if context.is_terminal() { Ok(()) } else { context.stderr(format!("Created release {id}.")) }
+}
+
 /// The release with this ID, or the app's release with this number (`v12`).
 pub(crate) async fn find<T: DeserializeOwned>(
     controller: &Controller,
@@ -90,17 +105,17 @@ pub(crate) async fn request<F: Future<Output = Result<ReleaseChange, ClientError
 ) -> Result<ReleaseId> {
     let change = send_when_idle(controller, app, context, send).await?;
     let finished = finish_change(controller, app, &change, context).await;
-    change.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))?;
+    context.warn(&change.warnings)?;
     finished.map(|()| change.release)
 }
 
 /// Sends a request that changes the app's release, and repeats it after each deployment that is in its way.
-pub(crate) async fn send_when_idle<F: Future<Output = Result<ReleaseChange, ClientError>>>(
+pub(crate) async fn send_when_idle<T, F: Future<Output = Result<T, ClientError>>>(
     controller: &Controller,
     app: &str,
     context: &mut Context<'_>,
     send: impl Fn() -> F,
-) -> Result<ReleaseChange> {
+) -> Result<T> {
     let mut is_reported = false;
     for _ in 0..ATTEMPTS {
         let error = match send().await {

@@ -8,24 +8,8 @@ use crate::commands::Command;
 use crate::target::TargetArgs;
 
 /// Heroku's options that take no value. Any other option is assumed to take one.
-const FLAGS: &[&str] = &[
-    "-j",
-    "--json",
-    "-s",
-    "--shell",
-    "-t",
-    "--tail",
-    "-v",
-    "--verbose",
-    "-x",
-    "--exit-code",
-    "--all",
-    "--force",
-    "--force-colors",
-    "--no-remote",
-    "--prompt",
-    "--wait",
-];
+const FLAGS: &str = "-j --json -s --shell -t --tail -v --verbose -x --exit-code --all --force --force-colors \
+    --no-remote --prompt --wait";
 /// Options that select dynos.
 const DYNO: &[&str] = &["-d", "--dyno", "--dyno-name", "-p", "--process-type", "--ps"];
 
@@ -86,7 +70,7 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
         "apps:transfer" => "team move TEAM".into(),
         "authorizations" | "sessions" => "token".into(),
         "authorizations:create" | "auth:token" => "token create NAME".into(),
-        "authorizations:revoke" | "sessions:destroy" => "token revoke NAME".into(),
+        "authorizations:revoke" | "sessions:destroy" => "token remove NAME".into(),
         "autocomplete" => format!("completion {}", first("SHELL")),
         "apps:create" | "create" => {
             let name = arguments.first().or_else(|| arguments.option(&["-a", "--app"]).map(shown));
@@ -100,7 +84,9 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
         "apps:rename" => {
             format!("rename {}", shown(arguments.positional.last().unwrap_or(&"NAME")))
         }
-        "apps:destroy" | "apps:delete" | "destroy" => "delete".into(),
+        "apps:destroy" | "apps:delete" | "apps:remove" | "destroy" | "remove" | "rm" => {
+            "delete".into()
+        }
         "git:remote" => format!("remote add{}", optional(arguments.remote().map(shown))),
         "config" => "env".into(),
         "config:set" | "config:add" => {
@@ -166,8 +152,10 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
         "addons:attach" => "resource attach PROVIDER ID".into(),
         "addons:detach" => "resource detach PROVIDER".into(),
         "addons:services" => "provider".into(),
-        "pg:psql" | "psql" if arguments.option(&["-c", "--command"]).is_some() => pg("psql -c ..."),
-        "pg:psql" | "psql" => pg("psql"),
+        "pg:psql" | "psql" if arguments.option(&["-c", "--command"]).is_some() => {
+            pg("console -c ...")
+        }
+        "pg:psql" | "psql" => pg("console"),
         "pg:info" => pg("info"),
         "pg:reset" => pg("reset"),
         "pg:credentials:rotate" => pg("credentials rotate"),
@@ -181,10 +169,21 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
             format!("redis settings --policy {policy}")
         }
         "redis:keyspace-notifications" => "redis settings --keyspace-events CLASSES".into(),
-        "redis:cli" | "redis-cli" => "redis redis-cli".into(),
+        "redis:cli" | "redis-cli" => "redis console".into(),
         // The remaining names are not Heroku's, but as likely to be typed.
         "mariadb" => "mysql".into(),
-        "mongo" => "mongodb mongo".into(),
+        "mongo" => "mongodb console".into(),
+        "postgresql" => "pg".into(),
+        "db" | "database" | "databases" => "resource".into(),
+        "up" | "down" => format!("compose {name}"),
+        "backup:create" | "backup:now" => "cluster backup -f FILE".into(),
+        "list" | "ls" => "apps".into(),
+        "init" | "new" => "create NAME".into(),
+        "bash" | "console" | "shell" => "exec web".into(),
+        "secret" | "secrets" => "env set --write-only NAME=...".into(),
+        "cert" | "ssl" | "tls" => "route".into(),
+        "hosts" | "nodes" => "cluster hosts".into(),
+        "invite" => "user invite EMAIL --role ROLE".into(),
         _ => return None,
     })
 }
@@ -204,8 +203,10 @@ pub(crate) fn topic_hint(name: &str) -> Option<String> {
 
 /// The app or git remote that the arguments select.
 fn app<'a>(name: &str, arguments: &Arguments<'a>) -> Option<&'a str> {
-    let names_app = matches!(name, "apps:info" | "apps:destroy" | "apps:delete" | "destroy")
-        || name == "apps:rename" && arguments.positional.len() > 1;
+    let names_app = matches!(
+        name,
+        "apps:info" | "apps:destroy" | "apps:delete" | "apps:remove" | "destroy" | "remove" | "rm"
+    ) || name == "apps:rename" && arguments.positional.len() > 1;
     let positional = arguments.positional.first().copied().filter(|_| names_app);
     let remote = arguments.remote().filter(|_| name != "git:remote");
     arguments
@@ -286,7 +287,8 @@ impl<'a> Arguments<'a> {
                 _ if !word.starts_with('-') => arguments.positional.push(word),
                 Some((name, value)) => arguments.options.push((name, Some(value))),
                 None => {
-                    let value = words.next_if(|it| !FLAGS.contains(&word) && !it.starts_with('-'));
+                    let is_flag = FLAGS.split(' ').any(|flag| flag == word);
+                    let value = words.next_if(|it| !is_flag && !it.starts_with('-'));
                     arguments.options.push((word, value));
                 }
             }

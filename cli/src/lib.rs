@@ -39,6 +39,7 @@ mod role;
 mod signals;
 mod similar;
 mod target;
+mod terminal;
 mod text;
 mod time;
 mod variables;

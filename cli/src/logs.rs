@@ -5,6 +5,7 @@ pub(crate) mod printed;
 
 use std::time::Duration;
 
+use chrono::SecondsFormat;
 use futures_util::StreamExt as _;
 use kit_http::ClientError;
 use serde::{Deserialize, Serialize};
@@ -34,17 +35,21 @@ impl Message {
         printed.is_new(&self.job_id, &stream, self.timestamp)
     }
 
-    pub(crate) fn with_source(&self) -> String {
-        let time = self.timestamp.map(|at| at.to_rfc3339_opts(chrono::SecondsFormat::Micros, true));
+    /// `name` is the job's name for a terminal, or empty if it has none.
+    pub(crate) fn with_source(&self, name: Option<&str>) -> String {
+        let precision = if name.is_some() { SecondsFormat::Secs } else { SecondsFormat::Micros };
+        let time = self.timestamp.map(|at| at.to_rfc3339_opts(precision, true));
         let (time, source, kind) = (time.unwrap_or_default(), &self.source, &self.process_type);
         let job = &self.job_id;
-        if source != "flynn" && (kind != "router" || !job.is_empty()) {
-            return format!("{time} {source}[{kind}.{job}]: {}", self.msg);
-        }
+        let is_apps = source != "flynn" && (kind != "router" || !job.is_empty());
+        let origin = match name {
+            Some(name) if !name.is_empty() => name.to_owned(),
+            _ if is_apps || !job.is_empty() => format!("{kind}.{job}"),
+            _ => kind.clone(),
+        };
         // Hosts mark their notices for clients that show no source.
-        let text = self.msg.strip_prefix("flynn: ").unwrap_or(&self.msg);
-        let separator = if job.is_empty() { "" } else { "." };
-        format!("{time} {source}[{kind}{separator}{job}]: {text}")
+        let text = self.msg.strip_prefix("flynn: ").filter(|_| !is_apps).unwrap_or(&self.msg);
+        format!("{time} {source}[{origin}]: {text}")
     }
 }
 
@@ -85,7 +90,7 @@ pub(crate) async fn read_messages(
     controller: &Controller,
     app: &str,
     query: &[(&'static str, String)],
-    mut handle: impl FnMut(Message) -> Result<()>,
+    mut handle: impl AsyncFnMut(Message) -> Result<()>,
 ) -> Result<Result<(), ClientError>> {
     let mut body = Box::pin(controller.app_log(app, query).await?.into_stream(None));
     let mut rest = Vec::new();
@@ -101,7 +106,7 @@ pub(crate) async fn read_messages(
             if message.as_ref().is_err_and(serde_json::Error::is_eof) {
                 break;
             }
-            handle(message.map_err(Error::about("invalid log line from the controller"))?)?;
+            handle(message.map_err(Error::about("invalid log line from the controller"))?).await?;
             read = messages.byte_offset();
         }
         rest.drain(..read);

@@ -1,8 +1,8 @@
 //! Runs one invocation, from arguments to exit status.
 
 use crate::arguments::app_option::Scan;
-use crate::arguments::{Invocation, single_app};
-use crate::commands::{Command, exit_early};
+use crate::arguments::{Invocation, parse_with, single_app};
+use crate::commands::{Command, exit_early, help};
 use crate::context::{Context, Streams};
 use crate::environment::Environment;
 use crate::error::{Error, Result};
@@ -13,7 +13,10 @@ use crate::{heroku, wrong_app};
 pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: Streams<'a>) -> u8 {
     let mut context =
         Context { environment, args: TargetArgs::default(), names_app: false, streams };
+    // A script still gets only the usage.
+    let is_bare = words.is_empty() && environment.prints_to_terminal;
     let result = match Invocation::parse(words) {
+        _ if is_bare => context.print(&help::overview()).and(Err(Error::Status(1))),
         Ok(invocation) => dispatch(invocation, &mut context).await,
         Err(exit) => exit_early(&mut context, exit),
     };
@@ -31,10 +34,22 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
 async fn dispatch(invocation: Invocation, context: &mut Context<'_>) -> Result<()> {
     let Invocation { app, cluster, command: name, rest } = invocation;
     let mut given = TargetArgs { app, cluster };
-    let Some(command) = Command::named(&name) else {
+    let Some((command, rest)) = Command::resolve(&name, &rest) else {
         return Err(Command::unknown(&name, &given, &rest));
     };
-    let scan = Scan::new(command.definition(), &rest);
+    let definition = command.definition();
+    let mut scan = Scan::new(definition.clone(), &rest);
+    if let Some(index) = scan.implicit_list {
+        if let Err(exit) = parse_with(definition, &scan.rest, |_| Ok(())) {
+            return exit_early(context, exit);
+        }
+        scan.rest.remove(index);
+    } else if definition.is_subcommand_required_set()
+        && definition.find_subcommand("list").is_some()
+        && scan.rest.iter().all(|word| word == "--json")
+    {
+        scan.rest.insert(0, "list".to_owned());
+    }
     if !scan.apps.is_empty() && !command.takes_app() {
         return Err(Error::msg(format!("flynn {name} does not take -a or --app"))
             .hint(format!("see 'flynn help {name}'")));
@@ -54,7 +69,7 @@ async fn dispatch(invocation: Invocation, context: &mut Context<'_>) -> Result<(
     }
     let result = command.run(&scan.rest, context).await;
     result.map_err(|error| {
-        let mut hints = hints(command, &error, &given, &scan);
+        let mut hints = hints((command, name.as_str()), &error, &given, &scan);
         if error.is_unauthorized() && context.environment.token.is_some() {
             hints.push("FLYNN_TOKEN is set, and is used instead of any login".to_owned());
         }
@@ -68,14 +83,22 @@ async fn dispatch(invocation: Invocation, context: &mut Context<'_>) -> Result<(
     })
 }
 
-/// Hints for a command that failed with arguments that Heroku's CLI would accept.
-fn hints(command: Command, error: &Error, given: &TargetArgs, scan: &Scan) -> Vec<String> {
-    let (name, words) = (command.name(), &scan.rest);
+/// Hints for a command that failed with arguments that Heroku's CLI would accept. `name` is the word that selected it.
+fn hints(
+    (command, name): (Command, &str),
+    error: &Error,
+    given: &TargetArgs,
+    scan: &Scan,
+) -> Vec<String> {
+    let words = &scan.rest;
     if let Some(app) = &scan.after_own_option {
         return vec![format!("in flynn {name}, -a means --all: select the app with --app {app}")];
     }
     if command == Command::Scale {
         return heroku::dyno_size(words).into_iter().collect();
+    }
+    if command == Command::Deploy && words.is_empty() {
+        return vec!["to deploy this repository, run `git push flynn main`".to_owned()];
     }
     let has_subcommand = |word| command.definition().find_subcommand(word).is_some();
     if !matches!(error, Error::Usage(_)) || words.iter().any(has_subcommand) {

@@ -1,4 +1,4 @@
-//! Catches `flynn run CMD -a APP` and `flynn pg psql -a APP`, which would pass the option to the
+//! Catches `flynn run CMD -a APP` and `flynn pg console -a APP`, which would pass the option to the
 //! program and run it in another app.
 
 use controller_api::App;

@@ -7,6 +7,8 @@
 
 use clap::{Arg, Command};
 
+use super::grammar;
+
 /// A command's arguments, split at the app options.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Scan {
@@ -18,12 +20,18 @@ pub struct Scan {
     pub forwarded: Option<Forwarded>,
     /// A name after the command's own `-a`, as in `flynn ps -a shop`.
     pub(crate) after_own_option: Option<String>,
+    /// The index in `rest` of a `list` that means the same as no subcommand.
+    pub(crate) implicit_list: Option<usize>,
+    /// The names of the subcommands.
+    pub(crate) subcommands: Vec<String>,
+    /// How many positional arguments follow the last subcommand.
+    pub(crate) positionals: usize,
 }
 
 /// The words for a program in a job.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Forwarded {
-    /// The command with its subcommands, such as `pg psql`.
+    /// The command with its subcommands, such as `pg console`.
     pub(crate) command: String,
     /// Whether the program is a database client rather than the user's choice.
     pub(crate) is_console: bool,
@@ -36,11 +44,11 @@ impl Scan {
         root.build();
         let (mut command, mut path) = (&root, vec![root.get_name()]);
         let (mut scan, mut words) = (Self::default(), words);
-        let (mut positionals, mut has_entrypoint) = (0, false);
+        let mut has_entrypoint = false;
         while let [word, after @ ..] = words
             && word != "--"
         {
-            let next = command.get_positionals().nth(positionals);
+            let next = command.get_positionals().nth(scan.positionals);
             let may_forward = next.is_some_and(Arg::is_trailing_var_arg_set);
             let is_console = may_forward && path.len() > 1;
             let option = find_option(command, word);
@@ -64,10 +72,14 @@ impl Scan {
                     scan.after_own_option = after.first().filter(|name| is_name(name)).cloned();
                 }
             } else if let Some(subcommand) = command.find_subcommand(word) {
-                (command, positionals) = (subcommand, 0);
+                if subcommand.get_name() == "list" && grammar::has_implicit_list(&path.join(" ")) {
+                    scan.implicit_list = Some(scan.rest.len());
+                }
+                (command, scan.positionals) = (subcommand, 0);
+                scan.subcommands.push(subcommand.get_name().to_owned());
                 path.push(subcommand.get_name());
             } else {
-                positionals += 1;
+                scan.positionals += 1;
             }
             scan.rest.extend_from_slice(&words[..length]);
             words = &words[length..];
@@ -94,12 +106,15 @@ pub(crate) fn is_name(word: &str) -> bool {
 }
 
 /// The command's own option that a word ends with, and whether the next word is its value.
-fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, bool)> {
+pub(crate) fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a Arg, bool)> {
     let takes_value = |option: &Arg| option.get_action().takes_values();
     if let Some(long) = word.strip_prefix("--") {
         let name = long.split_once('=').map_or(long, |(name, _)| name);
-        let abbreviated = |option: &&Arg| option.get_long().is_some_and(|it| it.starts_with(name));
-        let exact = command.get_arguments().find(|option| option.get_long() == Some(name));
+        let names = |option: &'a Arg| {
+            option.get_long().into_iter().chain(option.get_all_aliases().unwrap_or_default())
+        };
+        let abbreviated = |option: &&'a Arg| names(option).any(|it| it.starts_with(name));
+        let exact = command.get_arguments().find(|option| names(option).any(|it| it == name));
         let option = exact.or_else(|| command.get_arguments().find(abbreviated))?;
         return Some((option, takes_value(option) && name == long));
     }

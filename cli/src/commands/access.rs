@@ -4,26 +4,16 @@ use controller_api::{AppAccess, Role};
 use kit_terminal::Table;
 
 use crate::account::{self, describe_grant, scope};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Manage who has access to the app
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn access [--json]\n\
-    flynn access add [-y] <email> --role <role>\n\
-    flynn access remove <email>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage who has access to the app
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Give an existing user a role on the app, or change it
     Add {
         /// Skip the confirmation for an account that no cluster admin invited
@@ -79,7 +69,7 @@ async fn list(
             scope(token.team.as_deref(), token.app.as_deref()),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// A role on the app's team or on the cluster is not removed, so the user is told about it.

@@ -14,18 +14,11 @@ use crate::render::ago;
 
 /// Show firing alerts, and send alerts to a webhook, Slack, Discord or email
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn alert [list] [--all-apps] [--json]\n\
-        flynn alert add [--all-apps] [--type <type>] [--deployments] [--ca <file>] <url>\n\
-        flynn alert add [--all-apps] --from <address> --to <address>... [--ca <file>] <smtp-url>\n\
-        flynn alert update [--all-apps] (--deployments | --no-deployments) <channel>\n\
-        flynn alert test [--all-apps] [<channel>]\n\
-        flynn alert remove [--all-apps] <channel>")]
 pub(crate) struct Args {
     /// Use the cluster's channels, which get the alerts of all apps, hosts, databases and backups. Requires the role
     /// cluster-admin
     #[arg(long, global = true)]
     all_apps: bool,
-    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -73,7 +66,7 @@ struct Add {
     #[arg(long, value_name = "address")]
     to: Vec<String>,
     /// Trust the CA certificates in this PEM file instead of the system's
-    #[arg(long, value_name = "file")]
+    #[arg(long = "ca-file", value_name = "file")]
     ca: Option<String>,
     /// Also send successful deployments
     #[arg(long)]
@@ -84,15 +77,7 @@ struct Add {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = if args.all_apps {
-        if context.names_app {
-            return Err(Error::msg("--all-apps cannot be used with -a"));
-        }
-        (context.controller()?, None)
-    } else {
-        let (controller, app) = context.controller_and_app()?;
-        (controller, Some(app))
-    };
+    let (controller, app) = context.controller_and_scope(args.all_apps)?;
     let app = app.as_deref();
     let prefix =
         app.map_or("flynn alert --all-apps".to_owned(), |app| format!("flynn -a {app} alert"));

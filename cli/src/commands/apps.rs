@@ -1,21 +1,35 @@
 //! `flynn apps`: lists the apps that the user can see.
 
+use controller_api::{AppStatus, AppStatusFilter};
 use kit_terminal::Table;
 
+use crate::app::{describe_problem, describe_state, web_url};
+use crate::connection::optional;
 use crate::context::Context;
 use crate::error::Result;
+use crate::rc::Cluster;
 
-/// List all apps
+/// List all apps; on a terminal, with their state and URL
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn apps [--json]")]
 pub(crate) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let apps = context.controller()?.apps().await?;
+    let cluster = context.target()?.cluster;
+    let controller = context.connect(&cluster)?;
+    // Older controllers report no states.
+    if context.is_terminal()
+        && !args.json
+        && let Some(mut list) =
+            optional(controller.app_statuses(&AppStatusFilter::default()).await)?
+    {
+        let system = AppStatusFilter { system: true, ..AppStatusFilter::default() };
+        list.apps.extend(controller.app_statuses(&system).await?.apps);
+        return context.table(&states(&list.apps, &cluster));
+    }
+    let apps = controller.apps().await?;
     if args.json {
         return context.json(&apps);
     }
@@ -26,5 +40,22 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         let id = app.id.as_ref().map_or("", |id| id.as_str());
         table.row([id, &app.name, app.team_name()].into_iter().take(columns));
     }
-    context.print(&table.render())
+    context.table(&table)
+}
+
+fn states(apps: &[AppStatus], cluster: &Cluster) -> Table {
+    let mut table =
+        Table::with_header(&["NAME", "TEAM", "STATE", "JOBS", "RELEASE", "URL", "CAUSE"]);
+    for status @ AppStatus { app, jobs, release_number, routes, problems, .. } in apps {
+        table.row([
+            app.name.clone(),
+            app.team_name().to_owned(),
+            describe_state(status),
+            format!("{}/{}", jobs.up, jobs.desired),
+            if *release_number == 0 { "-".to_owned() } else { format!("v{release_number}") },
+            web_url(cluster, routes).unwrap_or_else(|| "-".to_owned()),
+            format!("{:.80}", problems.first().map(describe_problem).unwrap_or_default()),
+        ]);
+    }
+    table
 }

@@ -23,7 +23,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "NAME")]
     actor: Option<String>,
     /// Number of entries
-    #[arg(short = 'n', long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    #[arg(short = 'n', long = "number", alias = "count", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     count: u32,
     /// Verify the whole log's hash chain, and print a checkpoint
     #[arg(long, conflicts_with_all = ["all", "actor", "count"])]
@@ -31,7 +31,6 @@ pub(crate) struct Args {
     /// Also verify that the log up to an earlier checkpoint is unchanged
     #[arg(long, requires = "verify", value_name = "ID:HASH")]
     checkpoint: Option<String>,
-    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -68,7 +67,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         // Other users choose these texts, which must not reach the terminal as control sequences.
         table.row(cells);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// The notes of an entry, or its request if it has none.

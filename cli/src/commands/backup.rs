@@ -17,18 +17,14 @@ use crate::render::ago;
 
 /// List the backups of an app or compose project, and restore from them
 ///
-/// These are the cluster's scheduled backups; see `flynn cluster backup schedule`. The app or project may have been
-/// deleted. The commands require the role admin on the team that it belonged to.
+/// These are the cluster's scheduled backups; see `flynn cluster backup schedule`, or create one now with
+/// `flynn cluster backup`. The app or project may have been deleted. The commands
+/// require the role admin on the team that it belonged to.
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn backup [-p <project>] [--json]
-    flynn backup [-p <project>] restore [--from <time>] [--replace] [--only <data>] [options]
-    flynn backup deleted [--json]
-    flynn backup restores [--json] [<id>]")]
 pub(crate) struct Args {
     /// Select a compose project instead of an app
     #[arg(short, long, global = true, value_name = "project")]
     project: Option<String>,
-    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -157,7 +153,7 @@ fn list_backups(backups: &[StoredBackup], json: bool, context: &mut Context<'_>)
             encrypted.to_owned(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn list_deleted(deleted: Vec<DeletedSource>, json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -173,7 +169,7 @@ fn list_deleted(deleted: Vec<DeletedSource>, json: bool, context: &mut Context<'
             time(deleted_at),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn list_restores(restores: Vec<Restore>, json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -196,7 +192,7 @@ fn list_restores(restores: Vec<Restore>, json: bool, context: &mut Context<'_>) 
             restore.error.unwrap_or_default().lines().next().unwrap_or_default().to_owned(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 async fn restore(
@@ -231,7 +227,7 @@ async fn restore(
         context.stderr(format!("To follow it, run `flynn backup restores {id}`."))?;
         return if json { context.json(&started) } else { context.stdout(id) };
     }
-    if context.environment.prints_to_terminal {
+    if context.is_terminal() {
         context.stderr(
             "This continues if you interrupt it; `flynn backup restores` shows its result.",
         )?;

@@ -11,10 +11,6 @@ use crate::render::ago;
 
 /// List, follow and cancel builds from git URLs, images and archives
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn build [--json] [<build>]\n\
-        flynn build cancel <build>\n\
-        flynn build clear-cache\n\
-        flynn build key [--replace]")]
 pub(crate) struct Args {
     /// Number or ID of a build. Prints its output until it has finished, and fails unless it succeeded
     build: Option<String>,
@@ -110,5 +106,5 @@ fn list(builds: &[Build], context: &mut Context<'_>) -> Result<()> {
             ago(Some(build.created_at.0), now),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use controller_api::{CommandCheck, HealthCheck, RunSettingsChange};
-use kit_terminal::Table;
+use controller_api::{CommandCheck, HealthCheck, ProcessSettings, RunSettingsChange};
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::requested;
 use crate::error::Result;
@@ -13,34 +13,20 @@ use crate::words::parse_command;
 
 const HTTP_OPTIONS: [&str; 4] = ["host", "headers", "status", "text"];
 
+pub(crate) type Args = Listing<Action>;
+
 /// List or change the health checks that jobs must pass to get requests
-#[derive(Debug, clap::Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    override_usage = "flynn check [--json]\n\
+#[derive(Debug, clap::Subcommand)]
+#[command(override_usage = "flynn check [list] [--json]\n\
     flynn check set <type> --path <path> [<options>]\n\
     flynn check set <type> --command <command> [<options>]\n\
     flynn check set <type> --image | --no-image\n\
-    flynn check set <type> --restart-after <time>\nflynn check unset <type>"
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Action {
+    flynn check set <type> --restart-after <time>\nflynn check unset <type>")]
+pub(crate) enum Action {
     /// Set a health check and deploy a release with it
     Set(SetArgs),
     /// Return to the default check of the port
-    Unset {
-        /// Process type
-        #[arg(value_name = "TYPE")]
-        process_type: String,
-    },
+    Unset { process_type: String },
 }
 
 #[derive(Debug, clap::Args)]
@@ -51,9 +37,7 @@ enum Action {
     group = clap::ArgGroup::new("options").multiple(true).requires("kind")
         .args(["host", "headers", "status", "text", "interval", "threshold", "timeout", "start_period"])
 )]
-struct SetArgs {
-    /// Process type
-    #[arg(value_name = "TYPE")]
+pub(crate) struct SetArgs {
     process_type: String,
     /// Path to request, such as /up
     #[arg(long, group = "kind")]
@@ -120,7 +104,7 @@ fn describe_restart(restart_after: Option<Duration>) -> String {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (name, check, restart_after) = match args.action {
-        None => return list(args.json, context).await,
+        None => return requested::list_settings("CHECK", row, args.json, context).await,
         Some(Action::Unset { process_type }) => (process_type, None, None),
         Some(Action::Set(set)) if set.path.is_none() => return set_command(set, context).await,
         Some(Action::Set(set)) => {
@@ -203,25 +187,16 @@ fn describe_command(check: &CommandCheck) -> Option<String> {
     (!check.disable).then(|| Vec::from_iter(parts.into_iter().flatten()).join(", "))
 }
 
-async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let settings = controller.process_settings(&app).await.map_err(requested::explain)?;
-    if json {
-        return context.json(&settings);
-    }
-    let mut table = Table::with_header(&["TYPE", "CHECK"]);
-    for process in settings {
-        let check = match process.run.and_then(|run| run.check).as_ref().map(describe_command) {
-            Some(Some(command)) => command,
-            Some(None) if process.check.as_ref().is_some_and(|check| check.kind == "command") => {
-                describe(&HealthCheck::default())
-            }
-            Some(None) | None => process.check.as_ref().map_or_else(|| "none".to_owned(), describe),
-        };
-        let restart_after = Some(process.restart_after.duration()).filter(|time| !time.is_zero());
-        table.row([process.process_type, check + &describe_restart(restart_after)]);
-    }
-    context.print(&table.render())
+fn row(process: ProcessSettings) -> String {
+    let check = match process.run.and_then(|run| run.check).as_ref().map(describe_command) {
+        Some(Some(command)) => command,
+        Some(None) if process.check.as_ref().is_some_and(|check| check.kind == "command") => {
+            describe(&HealthCheck::default())
+        }
+        Some(None) | None => process.check.as_ref().map_or_else(|| "none".to_owned(), describe),
+    };
+    let restart_after = Some(process.restart_after.duration()).filter(|time| !time.is_zero());
+    check + &describe_restart(restart_after)
 }
 
 /// The check with the settings that differ from the defaults.

@@ -21,31 +21,8 @@ use crate::rc::Cluster;
 
 /// Manage clusters
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn cluster [--json]\n\
-    flynn cluster add [-f] [-d] [--git-url <giturl>] [--no-git] [--image-url <url>] \
-[--docker-push-url <url>] [-p <tlspin>] <cluster-name> <domain> <key>\n\
-    flynn cluster remove <cluster-name>\n\
-    flynn cluster default [--json | <cluster-name>]\n\
-    flynn cluster migrate-domain [-y] [--tls-cert <file> --tls-key <file> [--ca-cert <file>]] <domain>\n\
-    flynn cluster wildcard [--json | off]\n\
-    flynn cluster wildcard rfc2136 --server <host[:port]> --key-file <file>\n\
-    flynn cluster wildcard cloudflare --token-file <file>\n\
-    flynn cluster hosts [--json]\n\
-    flynn cluster doctor [--json]\n\
-    flynn cluster hold [--json | release]\n\
-    flynn cluster key [--json | rotate [--grace <duration>] | disable | enable]\n\
-    flynn cluster encryption [--json | enable [-d] | disable [-d] | rotate [-d]]\n\
-    flynn cluster log-sink [--json | remove <id>]\n\
-    flynn cluster log-sink add syslog [--use-ids] [--insecure] [--format <format>] <url> [<prefix>]\n\
-    flynn cluster egress [--json | allow <network> | remove <network>]\n\
-    flynn cluster blobs [--json | move [--keep-days <days>] [--detach] s3://<bucket>/<prefix>|postgres]\n\
-    flynn cluster backup [-q] [--encrypt-to <key>] [--file <file>]\n\
-    flynn cluster backup [-q] --to <directory>|s3://<bucket> [--keep <count> | --list [--json]]\n\
-    flynn cluster backup schedule [--json | run [-d] | drill [-d] | off]\n\
-    flynn cluster backup schedule --to s3://<bucket> [--keep <count>] [--cron <expression>] [--encrypt-to <key>]")]
 #[command(args_conflicts_with_subcommands = true)]
 pub(crate) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -96,7 +73,6 @@ enum Action {
     Default {
         /// Name of the cluster
         name: Option<String>,
-        /// Print JSON
         #[arg(long, conflicts_with = "name")]
         json: bool,
     },
@@ -153,7 +129,7 @@ fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         }
         table.row(cells);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn or_none(url: &str) -> &str {
@@ -187,7 +163,7 @@ fn show_default(json: bool, context: &mut Context<'_>) -> Result<()> {
     if let Some(cluster) = rc.find(&rc.default) {
         table.row([cluster.name.as_str(), cluster.controller_url.as_str(), "(default)"]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn set_default(name: &str, context: &mut Context<'_>) -> Result<()> {

@@ -29,7 +29,7 @@ use crate::logs::merged;
 #[command(override_usage = "flynn compose [-f <file>]... [-p <project>] <command> [options]")]
 pub(crate) struct Args {
     /// Name of the project (default: COMPOSE_PROJECT_NAME, the file's name key, or the directory's name)
-    #[arg(short, long, global = true, value_name = "project")]
+    #[arg(short, long = "project", alias = "project-name", global = true, value_name = "project")]
     project_name: Option<String>,
     #[command(flatten)]
     files: FileArgs,
@@ -56,10 +56,16 @@ enum Action {
         /// Afterwards, restart the services that have not changed
         #[arg(long, conflicts_with = "detach")]
         force_recreate: bool,
+        #[arg(long, conflicts_with_all = ["git", "detach", "force_recreate"])]
+        dry_run: bool,
+        /// Print the plan as JSON
+        #[arg(long, requires = "dry_run")]
+        json: bool,
         #[command(flatten)]
         _docker: DockerArgs,
     },
     /// Show what `up` would change
+    #[command(hide = true)]
     Plan {
         #[command(flatten)]
         source: SourceArgs,
@@ -67,7 +73,6 @@ enum Action {
         update: UpdateArgs,
         #[command(flatten)]
         selection: SelectionArgs,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -228,7 +233,16 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::Up { source, git: Some(url), run, .. } => {
             git::up(name, source.into_source(files), &url, &run, context).await
         }
-        Action::Up { source, update, run, git: None, selection, force_recreate, .. } => {
+        Action::Up {
+            source,
+            update,
+            run,
+            git: None,
+            dry_run: false,
+            selection,
+            force_recreate,
+            ..
+        } => {
             let location = locate(source.into_source(files))?;
             let (project, change) = (location.name.clone(), location.read(&update, environment)?);
             let mut change = change.select(selection.into_selection());
@@ -241,7 +255,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 jobs::restart(&project, &unchanged, context).await
             }
         }
-        Action::Plan { source, update, selection, json } => {
+        Action::Up { source, update, selection, json, dry_run: true, .. }
+        | Action::Plan { source, update, selection, json } => {
             let change = locate(source.into_source(files))?.read(&update, environment)?;
             change.select(selection.into_selection()).show(json, context).await
         }

@@ -19,7 +19,6 @@ use crate::progress::Progress;
 #[command(override_usage = "flynn cp [-q] <job>:<path> <local-path>\n\
     flynn cp [-q] <local-path> <job>:<path>")]
 pub(crate) struct Args {
-    /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
     /// No effect: directories are always copied recursively

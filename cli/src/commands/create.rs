@@ -9,7 +9,9 @@ use crate::error::{Error, Result};
 
 /// Create an app; a name is generated if none is given
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn create [-r <remote>] [-y] [--team <team>] [--private] [<name>]")]
+#[command(
+    override_usage = "flynn create [-r <remote>] [-y] [--team <team>] [--private] [--json] [<name>]"
+)]
 pub(crate) struct Args {
     /// Name of the git remote to create; empty for none
     #[arg(short, long, default_value = "flynn")]
@@ -23,6 +25,8 @@ pub(crate) struct Args {
     /// Create no route, so that the app is not reachable from outside the cluster
     #[arg(long)]
     private: bool,
+    #[arg(long)]
+    json: bool,
     /// Name of the app
     name: Option<String>,
 }
@@ -56,5 +60,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if wants_remote && !cluster.git_url.is_empty() {
         git.set_remote(&args.remote, &format!("{}/{}.git", cluster.git_url, app.name))?;
     }
-    context.stderr(format!("Created {}", app.name))
+    context.stderr(format!("Created {}", app.name))?;
+    if args.json { context.json(&app) } else { Ok(()) }
 }

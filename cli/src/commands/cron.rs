@@ -5,31 +5,18 @@ mod list;
 use controller_api::{Concurrency, NewSchedule, Schedule, short_id};
 
 use crate::account::time;
+use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::job::wait::{failed, parse_time_limit, wait_for};
 use crate::words::needs_shell;
 use crate::{app, limits};
 
-/// Run commands on a schedule
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn cron [--json]\n\
-        flynn cron add [--timezone <zone>] [--time-limit <duration>] [--retries <count>] [--concurrency <policy>] \
-        [--limits <limits>] <expression> [--] <command>...\n\
-        flynn cron (remove | pause | resume) <schedule>\n\
-        flynn cron run [-d] <schedule>\n\
-        flynn cron history [--json] [<schedule>]\n\
-        flynn cron (output | cancel) <run>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = WithJson<Action>;
 
+/// Run commands on a schedule
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// List the schedules, with their next and last runs
     List,
     /// Add a schedule
@@ -44,7 +31,7 @@ enum Action {
     Run {
         /// Print the run's ID, and do not wait
         #[arg(short, long)]
-        detached: bool,
+        detach: bool,
         schedule: String,
     },
     /// List the newest runs of one schedule or of the app
@@ -56,7 +43,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Add {
+pub(crate) struct Add {
     /// The time zone of the expression, for example Europe/Berlin [default: UTC]
     #[arg(long, value_name = "zone")]
     timezone: Option<String>,
@@ -99,12 +86,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             context.stderr(format!("Canceling run {}.", short_id(&run.id)))?;
             return if args.json { context.json(&run) } else { Ok(()) };
         }
-        Action::Run { detached, schedule } => {
-            if args.json && !detached {
+        Action::Run { detach, schedule } => {
+            if args.json && !detach {
                 return Err(Error::msg("--json needs -d, because stdout has the job's output"));
             }
             let run = controller.run_schedule(&app, &schedule).await.map_err(failed)?;
-            return match (detached, args.json) {
+            return match (detach, args.json) {
                 (true, true) => context.json(&run),
                 (true, false) => context.stdout(short_id(&run.id)),
                 (false, _) => wait_for(&controller, &app, &run, context).await,

@@ -14,7 +14,6 @@ use crate::error::{Error, Result};
 ///
 /// The URL is always printed. The browser is the program in BROWSER, or else the desktop's default.
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn dashboard [--setup]")]
 pub(crate) struct Args {
     /// Print a single-use link that creates the first cluster admin. It replaces the earlier link
     #[arg(long)]

@@ -19,7 +19,6 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn delete [-y] [-r <remote>]")]
 pub(crate) struct Args {
-    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
     /// Name of the git remote to remove; empty for none

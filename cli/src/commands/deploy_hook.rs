@@ -3,26 +3,16 @@
 use controller_api::{ClientError, DeployHook};
 use kit_terminal::printable_line;
 
+use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::render::ago;
 
-/// Manage the secret URL that deploys the app. A POST to it builds the connected branch, or the last git URL or image
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn deploy-hook [show] [--json]\n\
-        flynn deploy-hook create [--json]\n\
-        flynn deploy-hook rotate [--json]\n\
-        flynn deploy-hook remove")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = WithJson<Action>;
 
+/// Manage the secret URL that deploys the app. A POST to it builds the connected branch, or the last git URL or image
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Show who created the hook, and when it was last used
     Show,
     /// Create the hook and print its URL, which is not shown again. Its builds run with your rights

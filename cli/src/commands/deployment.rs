@@ -1,29 +1,21 @@
 //! `flynn deployment`: lists deployments and manages their settings.
 
 use controller_api::{App, AppUpdate, META_DEPLOY_BATCH_SIZE, Strategy};
-use kit_terminal::Table;
 
+use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::{self, ago};
+
+pub(crate) type Args = WithJson<Action>;
 
 /// List deployments, or show and change deployment settings
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn deployment [--json]\nflynn deployment strategy [<name>]\n\
-    flynn deployment timeout [<timeout>]\nflynn deployment batch-size [<size>]")]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Show or set the order in which deployments and restarts replace jobs
     Strategy {
         /// all-at-once, one-by-one, in-batches or one-down-one-up; omit it to show the current one
+        #[arg(value_name = "strategy")]
         name: Option<String>,
     },
     /// Show or set the timeout of each deployment step, in seconds
@@ -86,21 +78,13 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         return context.json(&deployments);
     }
     let releases = controller.app_releases(&app).await?;
-    let mut table = Table::with_header(&[
-        "ID",
-        "STATUS",
-        "CREATED",
-        "FINISHED",
-        "RELEASE",
-        "KIND",
-        "REQUESTS",
-        "5XX",
-        "INCOMPLETE",
-    ]);
+    let header =
+        ["ID", "STATUS", "CREATED", "FINISHED", "RELEASE", "KIND", "REQUESTS", "5XX", "INCOMPLETE"];
+    let columns = header.map(|title| (title, title != "ID" || !context.is_terminal()));
     let now = chrono::Utc::now();
-    for deployment in deployments {
+    let rows = deployments.into_iter().map(|deployment| {
         let release = releases.iter().find(|release| release.id == deployment.new_release);
-        table.row([
+        [
             deployment.id.map(|id| id.to_string()).unwrap_or_default(),
             deployment.status.map(|status| status.to_string()).unwrap_or_default(),
             ago(deployment.created_at.map(|at| at.0), now),
@@ -110,9 +94,9 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             deployment.requests.map(|requests| requests.total.to_string()).unwrap_or_default(),
             deployment.requests.map(|requests| requests.failed.to_string()).unwrap_or_default(),
             deployment.requests.map(|it| it.incomplete.to_string()).unwrap_or_default(),
-        ]);
-    }
-    context.print(&table.render())
+        ]
+    });
+    context.table(&render::table(columns, rows))
 }
 
 async fn app(context: &Context<'_>) -> Result<App> {

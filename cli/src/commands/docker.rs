@@ -20,10 +20,6 @@ const USER: &str = "user";
 
 /// Deploy images from the local Docker or Podman
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn docker push <image>\n\
-    flynn docker login\n\
-    flynn docker logout\n\
-    flynn docker set-push-url [<url>]")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,

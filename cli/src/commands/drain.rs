@@ -13,14 +13,10 @@ use crate::render::ago;
 
 /// Send the app's log lines to a syslog server or a logging service
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn drain [--all-apps] [--json]\n\
-        flynn drain add [--all-apps] [--format <format>] [--header <header>]... [--ca <file>] <url>\n\
-        flynn drain remove [--all-apps] <drain>")]
 pub(crate) struct Args {
     /// Manage the drains that get the lines of all apps. Requires the role cluster-admin
     #[arg(long, global = true)]
     all_apps: bool,
-    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -47,7 +43,7 @@ struct Add {
     #[arg(long = "header", short = 'H', value_name = "header")]
     headers: Vec<String>,
     /// Verify the receiver with the CA certificate in this PEM file
-    #[arg(long, value_name = "file")]
+    #[arg(long = "ca-file", value_name = "file")]
     ca: Option<String>,
     /// https://, http://, syslog+tls:// or syslog://. With -, stdin has the URL, and headers on
     /// further lines
@@ -55,15 +51,7 @@ struct Add {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    if args.all_apps && context.names_app {
-        return Err(Error::msg("--all-apps cannot be used with -a"));
-    }
-    let (controller, app) = if args.all_apps {
-        (context.controller()?, None)
-    } else {
-        let (controller, app) = context.controller_and_app()?;
-        (controller, Some(app))
-    };
+    let (controller, app) = context.controller_and_scope(args.all_apps)?;
     let app = app.as_deref();
     match args.action {
         None => {
@@ -146,11 +134,11 @@ fn list(drains: &[Drain], context: &mut Context<'_>) -> Result<()> {
             error.unwrap_or_else(|| "none".to_owned()),
         ]);
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     warn(drains, context)
 }
 
 fn warn(drains: &[Drain], context: &mut Context<'_>) -> Result<()> {
     let warnings: BTreeSet<_> = drains.iter().flat_map(|drain| &drain.warnings).collect();
-    warnings.into_iter().try_for_each(|warning| context.stderr(format!("warning: {warning}")))
+    context.warn(warnings)
 }

@@ -14,7 +14,7 @@ use crate::variables::{self, pair, read};
 
 /// Manage the app's environment variables
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn env [-t <proc>] [--json]\n\
+#[command(override_usage = "flynn env [list] [-t <proc>] [--json]\n\
     flynn env set [-t <proc>] <var>=<val>...\n\
     flynn env set [-t <proc>] --file <file>\n\
     flynn env set [-t <proc>] --reference <var>=<template>...\n\
@@ -28,7 +28,6 @@ pub(crate) struct Args {
     /// Process type to read or change; by default, the variables shared by all types
     #[arg(short = 't', long, global = true)]
     process_type: Option<String>,
-    /// Print JSON
     #[arg(long)]
     json: bool,
     /// List only the variables that refer to others, with their templates
@@ -229,5 +228,5 @@ async fn send(change: &EnvChange, context: &mut Context<'_>) -> Result<()> {
         Some(_) => error,
         None => error.plain_if_invalid(),
     })?;
-    context.stderr(format!("Created release {id}."))
+    deploy::print_id(&id, context)
 }

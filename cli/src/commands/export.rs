@@ -12,12 +12,11 @@ use crate::error::Result;
 /// Export an app with its code, settings, databases and volumes, for flynn import on this or another cluster
 #[derive(Debug, clap::Parser)]
 #[command(override_usage = "flynn export [-f <file>] [-q] [--no-volumes]\n\
-    flynn export --oci <file> [--process <type>]")]
+    flynn export --oci <file> [--process-type <type>]")]
 pub(crate) struct Args {
     /// Output file (default: standard output)
     #[arg(short, long)]
     file: Option<PathBuf>,
-    /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
     /// Exclude the files of the app's volumes
@@ -28,7 +27,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE", conflicts_with = "file")]
     oci: Option<PathBuf>,
     /// Process type that the image runs (default: the web process)
-    #[arg(long, value_name = "TYPE", requires = "oci")]
+    #[arg(long = "process-type", value_name = "TYPE", requires = "oci")]
     process: Option<String>,
 }
 

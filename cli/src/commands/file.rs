@@ -7,34 +7,16 @@ use controller_api::files::{self, FilesChange};
 use kit_terminal::Table;
 use kit_units::format_size;
 
+use crate::arguments::options::Listing;
 use crate::context::{Context, write_all};
 use crate::deploy::{self, requested};
 use crate::error::{Error, Result};
 
-/// Manage configuration files, which are part of the release and are mounted into all its jobs
-#[derive(Debug, clap::Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    override_usage = "flynn file [list] [--json]\n\
-    flynn file add <source> <path> [--mode <mode>] [--owner <uid>[:<gid>]] [--writable]\n\
-    flynn file show <path>\nflynn file remove <path>..."
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON, without the contents
-    #[arg(long)]
-    json: bool,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage configuration files, which are part of the release and are mounted into all its jobs
 #[derive(Debug, clap::Subcommand)]
-enum Action {
-    /// List the files of the current release
-    List {
-        /// Print JSON, without the contents
-        #[arg(long)]
-        json: bool,
-    },
+pub(crate) enum Action {
     /// Add or replace a file and deploy a release with it
     Add(AddArgs),
     /// Print a file's content
@@ -51,7 +33,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct AddArgs {
+pub(crate) struct AddArgs {
     /// Local file, or - for stdin
     source: String,
     /// Absolute path in the job, including the file's name
@@ -68,8 +50,8 @@ struct AddArgs {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let change = match args.action.unwrap_or(Action::List { json: args.json }) {
-        Action::List { json } => return list(json, context).await,
+    let Some(action) = args.action else { return list(args.json, context).await };
+    let change = match action {
         Action::Show { path } => return show(&path, context).await,
         Action::Add(add) => FilesChange { set: vec![read(add, context)?], remove: Vec::new() },
         Action::Remove { paths } => FilesChange { set: Vec::new(), remove: paths },
@@ -99,7 +81,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             if file.writable { "yes" } else { "no" }.to_owned(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 async fn show(path: &str, context: &mut Context<'_>) -> Result<()> {
@@ -109,7 +91,7 @@ async fn show(path: &str, context: &mut Context<'_>) -> Result<()> {
         Error::msg(format!("{app} has no file {path:?}"))
             .hint(format!("list its files with `flynn -a {app} file`"))
     })?;
-    if context.environment.prints_to_terminal {
+    if context.is_terminal() {
         return context.print(&String::from_utf8_lossy(&file.content));
     }
     write_all(context.streams.out, file.content)

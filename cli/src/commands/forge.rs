@@ -6,30 +6,18 @@ use controller_api::{
 };
 use kit_terminal::{Table, printable_line};
 
+use crate::arguments::options::WithJson;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::forge_failed;
 use crate::error::{Error, Result};
 use crate::render::ago;
 
-/// Deploy each push to a branch on GitHub, GitLab or Gitea
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn forge [show] [--json]\n\
-        flynn forge connect [--branch <branch>] [--token-stdin] [options] <url>\n\
-        flynn forge update [--branch <branch>] [--token-stdin] [--watch <pattern>]... [options]\n\
-        flynn forge deploy\n\
-        flynn forge disconnect [--yes]\n\
-        flynn forge github-apps [--remove <id>] <team>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = WithJson<Action>;
 
+/// Deploy each push to a branch on GitHub, GitLab or Gitea
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Show the connection and its latest webhook deliveries
     Show,
     /// Connect a repository. Without a token, print what to enter in its settings
@@ -48,6 +36,7 @@ enum Action {
     /// Deploy the branch now
     Deploy,
     /// Stop deploying, delete all previews, and remove the webhook and the deploy key
+    #[command(name = "remove", alias = "disconnect")]
     Disconnect {
         /// Do not ask before deleting previews
         #[arg(short, long)]
@@ -64,7 +53,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Settings {
+pub(crate) struct Settings {
     /// The branch to deploy. For a new connection, the repository's default branch, or main without a token
     #[arg(long, value_name = "branch")]
     branch: Option<String>,
@@ -81,7 +70,7 @@ struct Settings {
 }
 
 #[derive(Debug, clap::Args)]
-struct Connect {
+pub(crate) struct Connect {
     #[command(flatten)]
     settings: Settings,
     /// github, gitlab or gitea [default: by the host name]
@@ -94,7 +83,7 @@ struct Connect {
     #[arg(long, value_name = "id", conflicts_with = "token_stdin")]
     github_app: Option<String>,
     /// Trust the CA certificates in this PEM file for the forge's API
-    #[arg(long, value_name = "file")]
+    #[arg(long = "ca-file", value_name = "file")]
     ca: Option<String>,
     /// The repository's URL. Without a token, a private repository needs its SSH URL
     url: String,
@@ -289,7 +278,7 @@ async fn github_apps(
     for app in apps {
         table.row([app.id, app.name, app.install_url]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn warn(warnings: &[String], context: &mut Context<'_>) -> Result<()> {

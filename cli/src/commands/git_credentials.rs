@@ -5,7 +5,6 @@ use crate::error::{Error, Result};
 
 /// Provide a cluster's key to git (credential helper)
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn git-credentials <operation>")]
 pub(crate) struct Args {
     /// Credential operation; only `get` has an effect
     operation: String,

@@ -4,29 +4,16 @@ use controller_api::{Group, MembershipChange, MembershipUpdate, NewGroup};
 use kit_terminal::Table;
 
 use crate::app::{describe_group, require_groups};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Manage groups of apps that reach each other by short names
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn group [--json]\n\
-    flynn group create [--team <team>] <group>\n\
-    flynn group show [--json] <group>\n\
-    flynn group delete <group>\n\
-    flynn group join [-a <app>] <group> [<name>...]\n\
-    flynn group leave [-a <app>]")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage groups of apps that reach each other by short names
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Create a group
     Create {
         /// The team of the group and its apps (default: the only team of which you are an admin)
@@ -37,14 +24,13 @@ enum Action {
     },
     /// Show a group's apps and their short names
     Show {
-        /// Print JSON
         #[arg(long)]
         json: bool,
         /// Name of the group
         group: String,
     },
     /// Delete a group that has no apps
-    Delete {
+    Remove {
         /// Name of the group
         group: String,
     },
@@ -89,7 +75,7 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
             let new = NewGroup { name: group, team: team.unwrap_or_default() };
             context.stderr(format!("Created group {}.", controller.create_group(&new).await?.name))
         }
-        Some(Action::Delete { group }) => {
+        Some(Action::Remove { group }) => {
             controller.delete_group(&group).await?;
             context.stderr(format!("Deleted group {group}."))
         }
@@ -111,7 +97,7 @@ fn report(
         Some(group) => format!("{} is in group {}.", app.name, describe_group(group)),
         None => format!("{} is in no group.", app.name),
     })?;
-    warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
+    context.warn(warnings)
 }
 
 fn listing(groups: &[Group]) -> String {

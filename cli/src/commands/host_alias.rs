@@ -3,27 +3,16 @@
 use controller_api::{HostAliasesChange, host_aliases};
 use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::{self, requested};
 use crate::error::Result;
 
-/// Manage names that resolve, for the app's jobs, to the host in one of its variables
-#[derive(Debug, clap::Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    override_usage = "flynn host-alias [--json]\n\
-    flynn host-alias set <name> <variable>\nflynn host-alias unset <name>"
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage names that resolve, for the app's jobs, to the host in one of its variables
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Set a host alias and deploy a release with it
     Set {
         /// The name that jobs resolve, such as db
@@ -61,5 +50,5 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     for (name, variable) in aliases {
         table.row([name, variable]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -36,7 +36,6 @@ pub(crate) struct Args {
     /// The team that owns the new app (default: the only team of which you are an admin)
     #[arg(long, value_name = "team")]
     team: Option<String>,
-    /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
     /// Also create the app's routes

@@ -10,11 +10,9 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::error::requests::needs_update;
 
-/// Show an app's URLs, release, processes, databases, domains and volumes
+/// Show an app's state, URLs, release, processes, databases, domains and volumes
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn info [--json]")]
 pub(crate) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -37,6 +35,14 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     let mut table = Table::new();
+    if context.is_terminal()
+        && let Some(status) = optional(controller.app_status(&app).await)?
+    {
+        table.row(["State:".to_owned(), app::describe_state(&status)]);
+        for problem in &status.problems {
+            table.row(["Problem:".to_owned(), app::describe_problem(problem)]);
+        }
+    }
     let meta = |key: &str| info.release.as_ref()?.meta.get(key).cloned();
     let is_pushed = info.release.is_none() || meta("git").is_some_and(|git| git == "true");
     if let Some(image) = meta(META_IMAGE) {
@@ -50,8 +56,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         table.row(["Web URL:".to_owned(), url]);
     }
     // Two tables, so that the lines that scripts read keep their alignment.
-    let details = if is_complete { format!("\n{}", details(&info)) } else { String::new() };
-    context.print(&format!("=== {name}\n{}{details}", table.render()))
+    context.stdout(format!("=== {name}"))?;
+    context.table(&table)?;
+    if is_complete { context.print(&format!("\n{}", details(&info))) } else { Ok(()) }
 }
 
 /// The app with its release and routes, from endpoints that every controller has.

@@ -3,6 +3,7 @@
 use controller_api::{SshKey, SshServer};
 use kit_terminal::Table;
 
+use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::deploy::build::failed;
 use crate::error::{Error, Result};
@@ -11,22 +12,11 @@ use crate::render::ago;
 /// The files in `~/.ssh` of which `flynn key add` takes the first that exists.
 const DEFAULT_FILES: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"];
 
-/// Manage your SSH keys for git push
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn key [list] [--json]\n\
-        flynn key add [<file>]\n\
-        flynn key remove <key>\n\
-        flynn key host")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = WithJson<Action>;
 
+/// Manage your SSH keys for git push
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// List your keys. Cluster admins see those of all users
     List,
     /// Add a public key. Requires a login within the last hour
@@ -146,5 +136,5 @@ fn list(keys: &[SshKey], context: &mut Context<'_>) -> Result<()> {
             key.last_used_at.map_or_else(|| "never".to_owned(), |at| ago(Some(at.0), now)),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -14,13 +14,12 @@ use crate::limits::{apply, read};
 /// Manage resource limits
 #[derive(Debug, clap::Parser)]
 #[command(
-    override_usage = "flynn limit [-t <proc>] [--json]\nflynn limit set <proc> <var>=<val>..."
+    override_usage = "flynn limit [list] [-t <proc>] [--json]\nflynn limit set <proc> <var>=<val>..."
 )]
 pub(crate) struct Args {
     /// Show only this process type
     #[arg(short = 't', long)]
     process_type: Option<String>,
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -65,7 +64,7 @@ async fn list(process_type: Option<&str>, json: bool, context: &mut Context<'_>)
     for (name, resources) in shown {
         table.row(row(name, resources));
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// `web:`, then one cell for each kind with a limit, by name.
@@ -94,5 +93,8 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     // The original client writes this prefix with a capital letter.
     change.warnings.iter().try_for_each(|text| context.stderr(format!("Warning: {text}")))?;
     finished?;
+    if context.is_terminal() {
+        return Ok(());
+    }
     context.stdout(format!("Created release {}", change.release))
 }

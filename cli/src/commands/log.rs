@@ -4,6 +4,8 @@
 mod router;
 mod search;
 
+use std::collections::BTreeMap;
+
 use chrono::{DateTime, Utc};
 use kit_http::ClientError;
 use tokio::time::Instant;
@@ -12,7 +14,7 @@ use crate::connection::{Controller, is_missing};
 use crate::context::{Context, write_all};
 use crate::deploy;
 use crate::error::{Error, Result};
-use crate::logs::printed::PrintedLines;
+use crate::logs::printed::{MAX_STREAMS, PrintedLines};
 use crate::logs::{
     ALL_LINES, Message, RECONNECT_PAUSE, RECONNECT_TIMEOUT, is_transient, read_messages,
 };
@@ -84,7 +86,8 @@ pub(crate) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()>
         return router::run(args, context).await;
     }
     let (controller, app) = context.controller_and_app()?;
-    let mut log = LogStream { args, printed: PrintedLines::default(), first: None, is_empty: true };
+    let (printed, names) = (PrintedLines::default(), BTreeMap::new());
+    let mut log = LogStream { args, printed, names, first: None, is_empty: true };
     if log.args.follow {
         log.args.warn_about_filters(&controller, &app, context).await?;
     }
@@ -114,25 +117,11 @@ pub(crate) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()>
     }
 }
 
-/// Tells a controller without an endpoint from a missing app.
-async fn supported<T>(
-    controller: &Controller,
-    app: &str,
-    feature: &str,
-    response: Result<T, ClientError>,
-) -> Result<T> {
-    match response.map_err(Error::from) {
-        Err(error) if error.is_missing() => {
-            controller.app(app).await?;
-            Err(Error::unsupported(feature))
-        }
-        other => other,
-    }
-}
-
 struct LogStream {
     args: Args,
     printed: PrintedLines,
+    /// The names of jobs by their IDs, for a terminal.
+    names: BTreeMap<String, String>,
     /// The time of the first printed line. Older lines were not requested.
     first: Option<chrono::DateTime<chrono::FixedOffset>>,
     /// Whether no line has arrived yet.
@@ -148,10 +137,16 @@ impl LogStream {
         context: &mut Context<'_>,
     ) -> Result<Result<(), ClientError>> {
         let query = self.args.query(self.printed.is_empty() && !self.args.is_search())?;
-        read_messages(controller, app, &query, |message| self.print(&message, context)).await
+        let print = async |message: Message| self.print((controller, app), &message, context).await;
+        read_messages(controller, app, &query, print).await
     }
 
-    fn print(&mut self, message: &Message, context: &mut Context<'_>) -> Result<()> {
+    async fn print(
+        &mut self,
+        (controller, app): (&Controller, &str),
+        message: &Message,
+        context: &mut Context<'_>,
+    ) -> Result<()> {
         // Older controllers ignore the requested source.
         if self.args.source.as_ref().is_some_and(|only| only != "all" && *only != message.source) {
             return Ok(());
@@ -166,7 +161,17 @@ impl LogStream {
             }
             self.first = self.first.or(message.timestamp);
         }
-        self.args.print(message, context)
+        let (id, has_names) =
+            (&message.job_id, context.is_terminal() && !self.args.json && !self.args.raw_output);
+        if has_names && !id.is_empty() && !self.names.contains_key(id) {
+            if self.names.len() >= MAX_STREAMS {
+                self.names.clear();
+            }
+            let job = controller.job(app, id).await;
+            self.names.insert(id.clone(), job.map(|job| job.name).unwrap_or_default());
+        }
+        let name = has_names.then(|| self.names.get(id).map_or("", String::as_str));
+        self.args.print(message, name, context)
     }
 }
 
@@ -230,12 +235,17 @@ impl Args {
         Ok(pairs.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).collect())
     }
 
-    fn print(&self, message: &Message, context: &mut Context<'_>) -> Result<()> {
+    fn print(
+        &self,
+        message: &Message,
+        name: Option<&str>,
+        context: &mut Context<'_>,
+    ) -> Result<()> {
         if self.json {
             let json = serde_json::to_string(message).map_err(Error::about("invalid log line"))?;
             return context.stdout(json);
         }
-        let line = if self.raw_output { message.msg.clone() } else { message.with_source() };
+        let line = if self.raw_output { message.msg.clone() } else { message.with_source(name) };
         match message.stream.as_str() {
             "init" => context.stderr(line),
             "stderr" if self.split_stderr => write_all(context.streams.err, line + "\n"),

@@ -8,7 +8,6 @@ use crate::error::{Error, Result};
 
 /// End your session on the cluster; it stays in ~/.flynnrc for the next login
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn logout")]
 pub(crate) struct Args {}
 
 pub(crate) async fn run(_: Args, context: &mut Context<'_>) -> Result<()> {
@@ -27,7 +26,7 @@ pub(crate) async fn run(_: Args, context: &mut Context<'_>) -> Result<()> {
         // The session has expired or was revoked.
         Err(error) if error.api_code() == Some(ErrorCode::Unauthorized) => {}
         Err(error) if error.api_code() == Some(ErrorCode::Validation) => context.stderr(
-            "warning: the stored token is not a session, and stays valid until `flynn token revoke`",
+            "warning: the stored token is not a session, and stays valid until `flynn token remove`",
         )?,
         Err(error) => {
             return Err(Error::from(error)

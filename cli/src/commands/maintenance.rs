@@ -2,29 +2,16 @@
 
 use controller_api::{AppMaintenance, ClientError, MAX_MAINTENANCE_PAGE, MaintenanceUpdate};
 
-use crate::connection::Controller;
+use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::error::requests::confirmed;
+use crate::error::requests::{confirmed, supported};
 use crate::error::{Error, Result};
 
-/// Show or switch maintenance mode, in which all HTTP routes of the app respond with status 503
-#[derive(Debug, clap::Parser)]
-#[command(
-    override_usage = "flynn maintenance [--json]\n\
-        flynn maintenance on [--page <file> | --default-page]\n\
-        flynn maintenance off",
-    args_conflicts_with_subcommands = true
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Show or switch maintenance mode, in which all HTTP routes of the app respond with status 503
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Turn maintenance mode on; the app's jobs keep running
     On {
         /// HTML file to show, up to 64 KiB; `-` for stdin. It is kept for the next time
@@ -40,9 +27,12 @@ enum Action {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
+    let supported = async |response: Result<AppMaintenance, ClientError>| {
+        supported(&controller, &app, "maintenance mode", response).await.map_err(Error::plain)
+    };
     let update = match args.action {
         None => {
-            let state = supported(&controller, &app, controller.maintenance(&app).await).await?;
+            let state = supported(controller.maintenance(&app).await).await?;
             return if args.json { context.json(&state) } else { context.stdout(shown(&state)) };
         }
         Some(Action::On { page, default_page }) => {
@@ -52,7 +42,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Off) => MaintenanceUpdate { enabled: false, page: None },
     };
     let response = controller.set_maintenance(&app, &update).await;
-    let state = supported(&controller, &app, response).await?;
+    let state = supported(response).await?;
     let page = match (state.enabled, &state.page) {
         (true, Some(_)) => ", with its own page",
         (true, None) => ", with the default page",
@@ -78,19 +68,4 @@ fn read_page(file: &str, context: &mut Context<'_>) -> Result<String> {
             .hint("load images and fonts from another domain"));
     }
     Ok(page)
-}
-
-/// Tells a controller without the endpoint from a missing app.
-async fn supported<T>(
-    controller: &Controller,
-    app: &str,
-    response: Result<T, ClientError>,
-) -> Result<T> {
-    match response.map_err(Error::from) {
-        Err(error) if error.is_missing() => {
-            controller.app(app).await?;
-            Err(Error::unsupported("maintenance mode"))
-        }
-        other => other.map_err(Error::plain),
-    }
 }

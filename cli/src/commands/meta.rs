@@ -2,26 +2,19 @@
 
 use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::variables::parse_variable;
 
-/// Manage the app's metadata
-#[derive(Debug, clap::Parser)]
-#[command(
-    override_usage = "flynn meta [--json]\nflynn meta set <var>=<val>...\nflynn meta unset <var>..."
-)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage the app's metadata
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+#[command(
+    override_usage = "flynn meta [list] [--json]\nflynn meta set <var>=<val>...\nflynn meta unset <var>..."
+)]
+pub(crate) enum Action {
     /// Set metadata keys
     Set {
         /// KEY=VALUE
@@ -46,7 +39,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             for (key, value) in meta {
                 table.row([key, value]);
             }
-            return context.print(&table.render());
+            return context.table(&table);
         }
         Some(Action::Set { vars }) => {
             for text in &vars {

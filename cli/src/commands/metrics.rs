@@ -20,7 +20,7 @@ use crate::render::size;
     override_usage = "flynn metrics [--since <time>] [-t <type> | --hosts] [--json]\n\
         flynn metrics scrape\n\
         flynn metrics push [--json]\n\
-        flynn metrics push set [--header <header>]... [--ca <file>] [--cumulative] [--interval <duration>] <url>\n\
+        flynn metrics push set [--header <header>]... [--ca-file <file>] [--cumulative] [--interval <duration>] <url>\n\
         flynn metrics push remove"
 )]
 pub(crate) struct Args {
@@ -29,12 +29,11 @@ pub(crate) struct Args {
     #[arg(long, value_name = "time", default_value = "1h", value_parser = parse_since, allow_hyphen_values = true)]
     since: Duration,
     /// Show only this process type; `run` selects one-off jobs
-    #[arg(short = 't', long = "type", value_name = "type")]
+    #[arg(short = 't', long, value_name = "type")]
     process_type: Option<String>,
     /// Show the hosts instead. Requires the role cluster-admin
     #[arg(long, conflicts_with = "process_type")]
     hosts: bool,
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -82,7 +81,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.json {
         return context.json(&history);
     }
-    context.print(&table(&history, args.hosts).render())?;
+    context.table(&table(&history, args.hosts))?;
     if history.series.is_empty() {
         context.stderr("No metrics were recorded in this period.")?;
     }

@@ -15,7 +15,7 @@ mod create;
 mod cron;
 mod dashboard;
 mod delete;
-pub(crate) mod deploy_command;
+pub(crate) mod deploy;
 mod deploy_hook;
 mod deployment;
 mod docker;
@@ -81,39 +81,39 @@ use crate::{heroku, similar};
 
 /// Defines `Command`. Each module provides `Args` for clap and `run(Args, &mut Context)`.
 macro_rules! commands {
-    ($($variant:ident $module:ident $name:literal $summary:literal $listed:literal;)*) => {
+    ($($group:literal { $($variant:ident $module:ident $name:literal $summary:literal;)* })*) => {
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Command {
-            $($variant,)*
+            $($($variant,)*)*
         }
 
         impl Command {
             /// All commands, in the order of the help.
-            pub(crate) const ALL: &'static [Self] = &[$(Self::$variant,)*];
+            pub const ALL: &'static [Self] = &[$($(Self::$variant,)*)*];
 
-            /// Looks up a command. There are no aliases.
+            /// Looks up a command.
             pub fn named(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|command| command.name() == name)
             }
 
-            pub(crate) fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name,)* }
+            pub fn name(self) -> &'static str {
+                match self { $($(Self::$variant => $name,)*)* }
             }
 
             /// One line for the list of commands.
             pub(crate) fn summary(self) -> &'static str {
-                match self { $(Self::$variant => $summary,)* }
+                match self { $($(Self::$variant => $summary,)*)* }
             }
 
-            /// Whether the list of commands shows it.
-            pub(crate) fn is_listed(self) -> bool {
-                match self { $(Self::$variant => $listed,)* }
+            /// Its heading in the list of commands; empty if it is not listed.
+            pub fn group(self) -> &'static str {
+                match self { $($(Self::$variant => $group,)*)* }
             }
 
             /// Its arguments, subcommands and help texts.
             pub fn definition(self) -> clap::Command {
                 let define = match self {
-                    $(Self::$variant => arguments::definition::<$module::Args> as fn(_) -> _,)*
+                    $($(Self::$variant => arguments::definition::<$module::Args> as fn(_) -> _,)*)*
                 };
                 define(self.name())
             }
@@ -121,10 +121,10 @@ macro_rules! commands {
             /// Parses the command's own arguments and runs it.
             pub(crate) async fn run(self, rest: &[String], context: &mut Context<'_>) -> Result<()> {
                 match self {
-                    $(Self::$variant => match arguments::parse::<$module::Args>($name, rest) {
+                    $($(Self::$variant => match arguments::parse::<$module::Args>($name, rest) {
                         Ok(args) => on_heap(|| $module::run(args, context)).await,
                         Err(exit) => exit_early(context, exit),
-                    },)*
+                    },)*)*
                 }
             }
         }
@@ -132,96 +132,143 @@ macro_rules! commands {
 }
 
 commands! {
-    Help help "help" "show usage for a specific command" true;
-    Install install "install" "install a cluster over SSH" true;
-    Cluster cluster "cluster" "manage clusters" true;
-    Dashboard dashboard "dashboard" "open the dashboard in a browser" true;
-    Login login "login" "log in to a cluster, or accept an invitation" true;
-    Logout logout "logout" "end your session" true;
-    Whoami whoami "whoami" "show who you are logged in as" true;
-    User user "user" "manage users and invitations" true;
-    Team team "team" "manage teams" true;
-    Access access "access" "manage who has access to an app" true;
-    Token token "token" "manage tokens" true;
-    Trust trust "trust" "let CI jobs deploy without a stored token" true;
-    Sso sso "sso" "manage single sign-on" true;
-    Key key "key" "manage your SSH keys" true;
-    Create create "create" "create an app" true;
-    Delete delete "delete" "delete an app" true;
-    Apps apps "apps" "list all apps" true;
-    Info info "info" "show app information" true;
-    Open open "open" "open the app in a browser" true;
-    Rename rename "rename" "rename an app" true;
-    Group group "group" "manage groups of apps and their short names" true;
-    Ps ps "ps" "list jobs" true;
-    Restart restart "restart" "replace jobs without downtime" true;
-    Kill kill "kill" "kill jobs" true;
-    Log log "log" "get app log" true;
-    Alert alert "alert" "show alerts and manage their channels" true;
-    Drain drain "drain" "send logs to another service" true;
-    Top top "top" "show CPU and memory usage" true;
-    Metrics metrics "metrics" "show the history of usage and requests" true;
-    Run run "run" "run a job" true;
-    Cron cron "cron" "run jobs on a schedule" true;
-    Exec exec "exec" "run a command inside a running job" true;
-    Cp cp "cp" "copy files from or to a job" true;
-    Scale scale "scale" "change formation" true;
-    Env env "env" "manage env variables" true;
-    File file "file" "manage configuration files" true;
-    Process process "process" "manage entrypoints, commands and users" true;
-    Limit limit "limit" "manage resource limits" true;
-    Quota quota "quota" "manage the quotas of teams" true;
-    Check check "check" "manage health checks" true;
-    Port port "port" "manage the ports of process types" true;
-    StopTimeout stop_timeout "stop-timeout" "manage how long jobs may take to stop" true;
-    Meta meta "meta" "manage app metadata" true;
-    Route route "route" "manage routes" true;
-    HostAlias host_alias "host-alias" "resolve a name to the host in a variable" true;
-    Maintenance maintenance "maintenance" "turn maintenance mode on or off" true;
-    Provider provider "provider" "manage resource providers" true;
-    Remote remote "remote" "manage git remotes" true;
-    Resource resource "resource" "provision a new resource" true;
-    Pg pg "pg" "manage a postgres database" true;
-    Mysql mysql "mysql" "manage a mysql database" true;
-    Mongodb mongodb "mongodb" "manage a mongodb database" true;
-    Redis redis "redis" "manage a redis database" true;
-    Volume volume "volume" "manage persistent volumes" true;
-    Backup backup "backup" "restore an app or project from a scheduled backup" true;
-    Release release "release" "manage app releases" true;
-    Forge forge "forge" "deploy from GitHub, GitLab or Gitea" true;
-    DeployHook deploy_hook "deploy-hook" "manage the secret URL that deploys the app" true;
-    Preview preview "preview" "manage the previews of pull requests" true;
-    Promote promote "promote" "run one app's build in another app" true;
-    Deploy deploy_command "deploy" "deploy a container image or a git URL" true;
-    Redeploy redeploy "redeploy" "deploy the latest build again, or rebuild it" true;
-    Build build "build" "list, follow and cancel builds" true;
-    Docker docker "docker" "deploy Docker images" true;
-    Compose compose "compose" "deploy and manage a compose project" true;
-    Template template "template" "deploy ready-made apps from templates" true;
-    Deployment deployment "deployment" "list deployments" true;
-    Export export "export" "export app data" true;
-    Import import "import" "create app from exported data" true;
-    Audit audit "audit" "show who changed what" true;
-    Completion completion "completion" "print a shell completion script" true;
-    Version version "version" "show flynn version" true;
-    GitCredentials git_credentials "git-credentials" "git credential helper" false;
+    "Apps" {
+        Apps apps "apps" "list apps with their state";
+        Create create "create" "create an app";
+        Info info "info" "show an app's state, URL and settings";
+        Open open "open" "open the app in a browser";
+        Rename rename "rename" "rename an app";
+        Group group "group" "manage groups of apps and their short names";
+        Delete delete "delete" "delete an app";
+        Meta meta "meta" "manage app metadata";
+        Export export "export" "export an app with its data";
+        Import import "import" "create an app from an export";
+    }
+    "Deploying" {
+        Remote remote "remote" "manage git remotes";
+        Deploy deploy "deploy" "deploy a container image or a git URL";
+        Redeploy redeploy "redeploy" "deploy the latest build again, or rebuild it";
+        Build build "build" "list, follow and cancel builds";
+        Docker docker "docker" "deploy Docker images";
+        Compose compose "compose" "deploy and manage a compose project";
+        Template template "template" "deploy ready-made apps from templates";
+        Forge forge "forge" "deploy from GitHub, GitLab or Gitea";
+        DeployHook deploy_hook "deploy-hook" "manage the secret URL that deploys the app";
+        Preview preview "preview" "manage the previews of pull requests";
+        Release release "release" "list releases and roll back";
+        Promote promote "promote" "run one app's build in another app";
+        Deployment deployment "deployment" "list deployments and set their strategy";
+    }
+    "Processes" {
+        Ps ps "ps" "list jobs";
+        Scale scale "scale" "show or change the number of jobs";
+        Restart restart "restart" "replace jobs without downtime";
+        Kill kill "kill" "stop jobs at once";
+        Run run "run" "run a command in a new job";
+        Exec exec "exec" "run a command inside a running job";
+        Cp cp "cp" "copy files from or to a job";
+        Cron cron "cron" "run jobs on a schedule";
+    }
+    "Monitoring" {
+        Log log "log" "show an app's log";
+        Top top "top" "show CPU and memory usage";
+        Metrics metrics "metrics" "show the history of usage and requests";
+        Alert alert "alert" "show alerts and manage their channels";
+        Drain drain "drain" "send logs to another service";
+    }
+    "Settings" {
+        Env env "env" "manage environment variables";
+        File file "file" "manage configuration files";
+        Process process "process" "manage entrypoints, commands and users";
+        Limit limit "limit" "manage resource limits";
+        Check check "check" "manage health checks";
+        StopTimeout stop_timeout "stop-timeout" "manage how long jobs may take to stop";
+    }
+    "Routing" {
+        Route route "route" "manage domains, certificates and public ports";
+        Port port "port" "manage the ports of process types";
+        HostAlias host_alias "host-alias" "resolve a name to the host in a variable";
+        Maintenance maintenance "maintenance" "turn maintenance mode on or off";
+    }
+    "Data" {
+        Resource resource "resource" "add, attach and remove databases";
+        Pg pg "pg" "manage a PostgreSQL database";
+        Mysql mysql "mysql" "manage a MySQL database";
+        Mongodb mongodb "mongodb" "manage a MongoDB database";
+        Redis redis "redis" "manage a Redis database";
+        Provider provider "provider" "manage database providers";
+        Volume volume "volume" "manage persistent volumes";
+        Backup backup "backup" "restore an app or project from a scheduled backup";
+    }
+    "Accounts" {
+        Login login "login" "log in to a cluster, or accept an invitation";
+        Logout logout "logout" "end your session";
+        Whoami whoami "whoami" "show who you are logged in as";
+        User user "user" "manage users and invitations";
+        Team team "team" "manage teams";
+        Access access "access" "manage who has access to an app";
+        Token token "token" "manage tokens";
+        Trust trust "trust" "let CI jobs deploy without a stored token";
+        Sso sso "sso" "manage single sign-on";
+        Key key "key" "manage your SSH keys";
+        Quota quota "quota" "manage the quotas of teams";
+        Audit audit "audit" "show who changed what";
+    }
+    "Cluster" {
+        Install install "install" "install a cluster over SSH";
+        Cluster cluster "cluster" "manage clusters, their hosts, backups and keys";
+        Dashboard dashboard "dashboard" "open the dashboard in a browser";
+    }
+    "Client" {
+        Help help "help" "show the help of a command";
+        Completion completion "completion" "print a shell completion script";
+        Version version "version" "show the version";
+    }
+    // Only programs call these commands.
+    "" {
+        GitCredentials git_credentials "git-credentials" "git credential helper";
+        Complete complete "__complete" "completions for a shell";
+    }
 }
 
+/// Words that people try, and the commands that they stand for.
+const SYNONYMS: [(&str, &str); 10] = [
+    ("doctor", "cluster doctor"),
+    ("domain", "route"),
+    ("domains", "route"),
+    ("logs", "log"),
+    ("postgres", "pg"),
+    ("psql", "pg console"),
+    ("releases", "release"),
+    ("rollback", "release rollback"),
+    ("ssh", "exec"),
+    ("status", "info"),
+];
+
 impl Command {
+    /// The command that a word selects, and all its arguments.
+    pub fn resolve(word: &str, rest: &[String]) -> Option<(Self, Vec<String>)> {
+        let meant = SYNONYMS.iter().find(|(synonym, _)| *synonym == word).map(|(_, meant)| *meant);
+        let (name, subcommand) = meant.and_then(|it| it.split_once(' ')).unzip();
+        let words = subcommand.map(str::to_owned).into_iter().chain(rest.iter().cloned());
+        Some((Self::named(name.or(meant).unwrap_or(word))?, words.collect()))
+    }
+
+    /// The commands of the help, in its order.
+    pub(crate) fn listed() -> impl Iterator<Item = Self> {
+        Self::ALL.iter().copied().filter(|command| !command.group().is_empty())
+    }
+
     /// The error for an unknown command with the arguments `words`, with a suggestion if there is one.
     pub(crate) fn unknown(name: &str, target: &TargetArgs, words: &[String]) -> Error {
         let mut hints = heroku::hints(target, name, words);
         if hints.is_empty() {
-            let nearest = similar::nearest(name, Self::ALL.iter().map(|command| command.name()));
+            let nearest = similar::nearest(name, Self::listed().map(Self::name));
             let nearest = nearest.map(|name| format!("did you mean 'flynn {name}'?"));
             hints.extend(heroku::topic_hint(name).or(nearest));
         }
         let error = Error::verbatim(format!("{name} is not a flynn command. See 'flynn help'"));
         hints.into_iter().fold(error, Error::hint)
-    }
-
-    pub(crate) fn help(self) -> String {
-        self.definition().render_help().to_string()
     }
 
     /// Whether it acts on the app that `-a` selects.

@@ -6,7 +6,6 @@ use crate::error::Result;
 
 /// Manage MongoDB databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&MONGODB, "mongo"))]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
@@ -17,7 +16,8 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Open a MongoDB shell, or run it with the given arguments
-    Mongo(Console),
+    #[command(alias = "mongo")]
+    Console(Console),
     #[command(flatten)]
     Shared(database::Action),
 }
@@ -25,7 +25,7 @@ enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
-        Action::Mongo(console) => database::console(&MONGODB, console, db, context).await,
+        Action::Console(console) => database::console(&MONGODB, console, db, context).await,
         Action::Shared(action) => database::run(&MONGODB, action, db, context).await,
     }
 }

@@ -6,7 +6,6 @@ use crate::error::Result;
 
 /// Manage MySQL databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&MYSQL, "console"))]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,

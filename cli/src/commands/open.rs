@@ -12,7 +12,6 @@ use crate::error::{Error, Result};
 ///
 /// The URL is always printed. The browser is the program in BROWSER, or else the desktop's default.
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn open [<path>]")]
 pub(crate) struct Args {
     /// Path below the app's URL, such as /admin
     path: Option<String>,

@@ -14,16 +14,6 @@ use crate::error::Result;
 
 /// Manage PostgreSQL databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage_with(&POSTGRES, &[
-    "psql [--] [<argument>...]",
-    "dump [-q] [--format <format>] [-f <file>]",
-    "restore [-q] [--clean] [-f <file>]",
-    "fork [-y] [--at <time>] <app>",
-    "backups [--json]",
-    "backups enable [--keep-days <days>] [--key-file <file>|--no-encryption] <directory>|s3://<bucket>",
-    "backups disable",
-    "backups restore [-y] <time>",
-]))]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
@@ -50,6 +40,7 @@ enum Action {
 #[derive(Debug, clap::Subcommand)]
 enum Tool {
     /// Open a psql console, or run psql with the given arguments
+    #[command(name = "console", alias = "psql")]
     Psql {
         /// Arguments for psql
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -57,7 +48,6 @@ enum Tool {
     },
     /// Dump the database
     Dump {
-        /// Do not show progress
         #[arg(short, long)]
         quiet: bool,
         /// custom: for flynn pg restore, or pg_restore of this or a newer version; plain: SQL for any version
@@ -72,7 +62,6 @@ enum Tool {
     /// Accepts plain SQL and the custom, tar and directory formats. The dump may be compressed with gzip, bzip2, xz
     /// or zstd, and be in a tar or zip file.
     Restore {
-        /// Do not show progress
         #[arg(short, long)]
         quiet: bool,
         /// Drop all objects first, including those that are not in the dump

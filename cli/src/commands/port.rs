@@ -2,27 +2,16 @@
 
 use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::{self, requested};
 use crate::error::Result;
 
-/// List or change the ports of process types. Each port has a service, to which a route can point
-#[derive(Debug, clap::Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    override_usage = "flynn port [--json]\n\
-    flynn port add <type> <port>[/udp]\nflynn port remove <type> <port>[/udp]"
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// List or change the ports of process types. Each port has a service, to which a route can point
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Add a port and deploy a release with it
     Add(Target),
     /// Remove a port and deploy a release without it
@@ -30,9 +19,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Target {
-    /// Process type
-    #[arg(value_name = "TYPE")]
+pub(crate) struct Target {
     process_type: String,
     /// The port that the process listens on, such as 22 or 53/udp
     #[arg(value_parser = parse_port)]
@@ -99,5 +86,5 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     for Row { process_type, port, proto, service } in rows {
         table.row([process_type.to_owned(), format!("{port}/{proto}"), service.to_owned()]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

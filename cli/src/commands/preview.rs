@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use controller_api::{Preview, PreviewState};
 use kit_terminal::Table;
 
+use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::requests::forge_failed;
 use crate::error::{Error, Result};
@@ -13,22 +14,11 @@ use crate::variables::{self, pair};
 /// The characters of a title that the table shows.
 const MAX_TITLE: usize = 60;
 
-/// List, approve and remove the previews of pull requests
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn preview [list] [--json]\n\
-        flynn preview approve <number> <commit>\n\
-        flynn preview remove <number>\n\
-        flynn preview env [set <var>=<val>... | unset <var>...]")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long, global = true)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = WithJson<Action>;
 
+/// List, approve and remove the previews of pull requests
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// List open pull requests and their previews
     List,
     /// Build a commit from a fork, or build a failed or removed preview again
@@ -51,7 +41,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum EnvChange {
+pub(crate) enum EnvChange {
     /// Set variables
     Set {
         /// NAME=VALUE
@@ -139,7 +129,7 @@ fn list(previews: &[Preview], app: &str, context: &mut Context<'_>) -> Result<()
         ];
         table.row(row);
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     for Preview { number, commit, state, error, fork, .. } in previews {
         if let Some(error) = error {
             context

@@ -1,43 +1,27 @@
 //! `flynn process`: shows and sets what process types override of their image.
 
-use controller_api::{RunSetting, RunSettings, RunSettingsChange};
-use kit_terminal::Table;
+use controller_api::{ProcessSettings, RunSetting, RunSettings, RunSettingsChange};
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::requested::{self, change_run_settings};
 use crate::error::Result;
 use crate::words::{parse_command, parse_entrypoint};
 
+pub(crate) type Args = Listing<Action>;
+
 /// List or change the entrypoint, command, user, working directory and stop signal of process types. They override the
 /// image's, and later images keep them
-#[derive(Debug, clap::Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    override_usage = "flynn process [--json]\n\
-    flynn process set <type> <options>\nflynn process unset <type> <setting>..."
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Change settings and deploy a release with them
     Set {
-        /// Process type
-        #[arg(value_name = "TYPE")]
         process_type: String,
         #[command(flatten)]
         options: Options,
     },
     /// Return to the image's settings
     Unset {
-        /// Process type
-        #[arg(value_name = "TYPE")]
         process_type: String,
         /// Settings to remove
         #[arg(required = true, value_name = "SETTING")]
@@ -47,7 +31,7 @@ enum Action {
 
 #[derive(Debug, clap::Args)]
 #[group(required = true)]
-struct Options {
+pub(crate) struct Options {
     /// Replace the image's ENTRYPOINT and discard its CMD: words, a JSON list, or '' for none
     #[arg(long)]
     entrypoint: Option<String>,
@@ -66,7 +50,7 @@ struct Options {
 }
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Setting {
+pub(crate) enum Setting {
     Entrypoint,
     Command,
     User,
@@ -77,7 +61,10 @@ enum Setting {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let mut change = RunSettingsChange::default();
     let (name, state) = match args.action {
-        None => return list(args.json, context).await,
+        None => {
+            let row = |it: ProcessSettings| describe(&it.run.unwrap_or_default());
+            return requested::list_settings("SETTINGS", row, args.json, context).await;
+        }
         Some(Action::Set { process_type, options }) => {
             change.set = RunSettings {
                 entrypoint: options.entrypoint.as_deref().map(parse_entrypoint).transpose()?,
@@ -103,19 +90,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     change_run_settings(&name, &change, &state, context).await
-}
-
-async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let settings = controller.process_settings(&app).await.map_err(requested::explain)?;
-    if json {
-        return context.json(&settings);
-    }
-    let mut table = Table::with_header(&["TYPE", "SETTINGS"]);
-    for process in settings {
-        table.row([process.process_type, describe(&process.run.unwrap_or_default())]);
-    }
-    context.print(&table.render())
 }
 
 fn describe(settings: &RunSettings) -> String {

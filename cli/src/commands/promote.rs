@@ -10,14 +10,16 @@ use crate::target::{Target, TargetArgs};
 
 /// Run one app's build in another app, with that app's own variables and settings
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn promote [-r <release>] <from> <to>")]
+#[command(override_usage = "flynn promote [-r <release>] <from-app> <to-app>")]
 pub(crate) struct Args {
     /// Release of the first app, by number (v12) or ID; defaults to its current one
     #[arg(short, long, value_parser = deploy::reference)]
     release: Option<String>,
     /// App or git remote that has the build
+    #[arg(value_name = "app")]
     from: String,
     /// App or git remote to deploy it to
+    #[arg(value_name = "app")]
     to: String,
 }
 

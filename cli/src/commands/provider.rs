@@ -3,23 +3,15 @@
 use controller_api::Provider;
 use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
 
-/// Manage resource providers
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn provider [--json]\nflynn provider add <name> <url>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage resource providers
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Register a provider
     Add {
         /// Name of the provider
@@ -51,5 +43,5 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             provider.url,
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -1,13 +1,13 @@
 //! `flynn ps`: the app's jobs.
 
-use controller_api::{Job, JobState};
+use controller_api::{Job, JobState, Release};
 use kit_terminal::Table;
 
 use crate::context::Context;
 use crate::deploy;
 use crate::error::Result;
 use crate::job::{how_it_exited, note_sleeping, shown_id};
-use crate::render::ago;
+use crate::render::{self, ago};
 
 /// The process type that is shown for one-off jobs.
 const ONE_OFF: &str = "run";
@@ -26,9 +26,8 @@ pub(crate) struct Args {
     #[arg(short, long)]
     quiet: bool,
     /// Show only jobs of this process type; `run` selects one-off jobs
-    #[arg(short = 't', long = "type")]
+    #[arg(short = 't', long)]
     process_type: Option<String>,
-    /// Print JSON
     #[arg(long, conflicts_with = "quiet")]
     json: bool,
 }
@@ -54,7 +53,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         let ids: String = jobs.iter().map(|job| format!("{}\n", shown_id(job))).collect();
         return context.print(&ids);
     }
-    context.print(&table(&jobs, args.command).render())?;
+    let releases = match context.is_terminal() {
+        true => Some(controller.app_releases(&app).await?),
+        false => None,
+    };
+    context.table(&table(&jobs, &args, releases.as_deref()))?;
     note_sleeping(&controller, &app, context).await
 }
 
@@ -67,42 +70,39 @@ impl Args {
     }
 }
 
-fn table(jobs: &[Job], with_command: bool) -> Table {
-    let mut header = vec!["ID", "TYPE", "STATE", "CREATED", "RELEASE"];
-    if with_command {
-        header.push("COMMAND");
-    }
-    // Scripts count columns, so this one appears only if it has content.
-    let now = chrono::Utc::now();
-    let with_reason = jobs.iter().any(|job| !reason(job, now).is_empty());
-    if with_reason {
-        header.push("WHY");
-    }
-    let with_name = jobs.iter().any(|job| !job.name.is_empty());
-    if with_name {
-        header.push("NAME");
-    }
-    let mut table = Table::with_header(&header);
-    for job in jobs {
-        let mut cells = vec![
+/// With the app's `releases`, the table is for a terminal, and has names in place of IDs.
+fn table(jobs: &[Job], args: &Args, releases: Option<&[Release]>) -> Table {
+    let (now, is_terminal) = (chrono::Utc::now(), releases.is_some());
+    // Scripts count columns, so some appear only if they have content. Jobs that have exited share their names.
+    let columns = [
+        ("NAME", is_terminal),
+        ("ID", !is_terminal),
+        ("TYPE", !is_terminal),
+        ("STATE", true),
+        ("CREATED", true),
+        ("RELEASE", true),
+        ("COMMAND", args.command),
+        ("WHY", jobs.iter().any(|job| !reason(job, now).is_empty())),
+        ("NAME", !is_terminal && jobs.iter().any(|job| !job.name.is_empty())),
+        ("ID", is_terminal && args.all),
+    ];
+    let rows = jobs.iter().map(|job| {
+        let release = releases.unwrap_or_default().iter().find(|release| release.id == job.release);
+        let id = job.release.as_ref().map(ToString::to_string);
+        [
+            if job.name.is_empty() { shown_id(job) } else { job.name.clone() },
             shown_id(job),
             shown_type(job).to_owned(),
             job.state.map(|state| state.to_string()).unwrap_or_default(),
             ago(job.created_at.map(|at| at.0), now),
-            job.release.as_ref().map(ToString::to_string).unwrap_or_default(),
-        ];
-        if with_command {
-            cells.push(job.args.join(" "));
-        }
-        if with_reason {
-            cells.push(reason(job, now));
-        }
-        if with_name {
-            cells.push(job.name.clone());
-        }
-        table.row(cells);
-    }
-    table
+            release.map(Release::label).or(id).unwrap_or_default(),
+            job.args.join(" "),
+            reason(job, now),
+            job.name.clone(),
+            shown_id(job),
+        ]
+    });
+    render::table(columns, rows)
 }
 
 fn shown_type(job: &Job) -> &str {

@@ -9,14 +9,10 @@ use crate::error::{Error, Result};
 
 /// Show or set how many apps and databases and how much memory a team may use
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn quota [--team <team>] [--json]\n\
-        flynn quota set [--team <team>] <name>=<limit>...\n\
-        flynn quota unset [--team <team>] <name>...")]
 pub(crate) struct Args {
     /// The team [default: the current app's team]
     #[arg(long, global = true, value_name = "team")]
     team: Option<String>,
-    /// Print JSON
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]
@@ -49,15 +45,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let controller = context.controller()?;
     let is_apps_team = args.team.is_none();
-    let team = match args.team {
-        Some(team) => team,
-        None => {
-            let no_app =
-                |_| Error::msg("no team was given").hint("use --team, or -a with one of its apps");
-            let (_, app) = context.controller_and_app().map_err(no_app)?;
-            controller.app(&app).await?.team_name().to_owned()
-        }
-    };
+    let team = context.team(args.team).await?;
     let failed = |error: ClientError| match Error::from(error) {
         error if error.is_missing() && is_apps_team => {
             Error::msg(format!("the quota of team {team:?} requires a role on the team"))
@@ -117,7 +105,7 @@ fn print(quota: &TeamQuota, context: &mut Context<'_>) -> Result<()> {
         table.row([name.to_owned(), format(used), limit.map_or("unlimited".to_owned(), format)]);
         exceeded.extend(limit.filter(|limit| used > *limit).map(|_| name));
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     if exceeded.is_empty() {
         return Ok(());
     }

@@ -6,21 +6,23 @@ use crate::error::Result;
 
 /// Deploy the app's latest build again with the current configuration, even if its deployment failed
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn redeploy [--rebuild [--detach]]")]
+#[command(override_usage = "flynn redeploy [--rebuild [-d] [--json]]")]
 pub(crate) struct Args {
     /// Build the pushed commit again, or fetch the repository's branch or the image's tag again
     #[arg(long)]
     rebuild: bool,
     /// Print the build's number instead of following its output
-    #[arg(long, requires = "rebuild")]
+    #[arg(short, long, requires = "rebuild")]
     detach: bool,
+    #[arg(long, requires = "rebuild")]
+    json: bool,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     if args.rebuild {
         let queued = controller.rebuild(&app).await.map_err(requested::explain)?;
-        return build::follow_queued(&controller, &queued, args.detach, context).await;
+        return build::follow_queued(&controller, &queued, args.detach, args.json, context).await;
     }
     let deployment =
         requested::send(&controller, &app, context, || controller.redeploy(&app)).await?;

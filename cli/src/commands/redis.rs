@@ -8,8 +8,6 @@ use crate::error::Result;
 
 /// Manage Redis databases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = database::usage(&REDIS, "redis-cli")
-    + "\nflynn redis settings [--policy <policy>] [--keyspace-events <classes>] [--memory <size>] [--json]")]
 pub(crate) struct Args {
     #[command(flatten)]
     selection: Selection,
@@ -20,7 +18,8 @@ pub(crate) struct Args {
 #[derive(Debug, clap::Subcommand)]
 enum Action {
     /// Open a redis-cli console, or run redis-cli with the given arguments
-    RedisCli(Console),
+    #[command(alias = "redis-cli")]
+    Console(Console),
     /// Show or change the eviction policy, the keyspace events and the memory limit
     ///
     /// A change restarts the servers one at a time and keeps the data. It requires the role admin.
@@ -32,7 +31,7 @@ enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
-        Action::RedisCli(console) => database::console(&REDIS, console, db, context).await,
+        Action::Console(console) => database::console(&REDIS, console, db, context).await,
         Action::Settings(args) => settings::run(args, db, context).await,
         Action::Shared(action) => database::run(&REDIS, action, db, context).await,
     }

@@ -18,17 +18,10 @@ use crate::lossless::Lossless;
 
 /// Manage releases
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn release [-q|--quiet] [--json [--reveal]]\n\
-    flynn release add [-t <type>] [-f <file>] <uri>\n\
-    flynn release show [--json] [--reveal] [<id>]\n\
-    flynn release update <file> [<id>] [--clean]\n\
-    flynn release delete [-y] <id>\n\
-    flynn release rollback [-y | --dry-run] [--reveal] [<id>]")]
 pub(crate) struct Args {
     /// Show only release IDs
     #[arg(short, long)]
     quiet: bool,
-    /// Print JSON
     #[arg(long, conflicts_with = "quiet")]
     json: bool,
     /// Show the values of variables on a terminal
@@ -53,7 +46,6 @@ enum Action {
     },
     /// Show a release
     Show {
-        /// Print JSON
         #[arg(long)]
         json: bool,
         /// Show the values of variables on a terminal
@@ -75,8 +67,7 @@ enum Action {
         clean: bool,
     },
     /// Delete a release
-    Delete {
-        /// Skip the confirmation prompt
+    Remove {
         #[arg(short, long)]
         yes: bool,
         /// Release number (v12) or ID
@@ -99,7 +90,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Update { file, id, clean }) => {
             update(&file, id.as_deref(), clean, context).await
         }
-        Some(Action::Delete { yes, id }) => remove::run(yes, &id, context).await,
+        Some(Action::Remove { yes, id }) => remove::run(yes, &id, context).await,
         Some(Action::Rollback(args)) => rollback::run(args, context).await,
     }
 }
@@ -122,8 +113,7 @@ async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<
         *release = new.clone();
         Ok(())
     });
-    let id = id.await?;
-    context.stderr(format!("Created release {id}."))
+    deploy::print_id(&id.await?, context)
 }
 
 /// Adds the manifest's size and digest if it can be fetched from here. Otherwise the controller,
@@ -168,8 +158,7 @@ async fn update(
         *release = merge::merged(&base, &changes).map_err(Error::about("invalid release"))?;
         Ok(())
     });
-    let id = id.await?;
-    context.stderr(format!("Created release {id}."))
+    deploy::print_id(&id.await?, context)
 }
 
 /// The file, or stdin for `-`. Unknown members are kept for a newer controller, with a warning.

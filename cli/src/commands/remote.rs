@@ -11,7 +11,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Manage git remotes
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn remote add [<remote>] [-y]")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,

@@ -14,7 +14,6 @@ use crate::rc::Cluster;
 /// The app keeps running, and gets the default domain of its new name in addition to its other domains. The old name
 /// stays reserved until the app is deleted.
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn rename <name>")]
 pub(crate) struct Args {
     /// New name of the app
     name: String,

@@ -17,20 +17,10 @@ use crate::error::{Error, Result};
 use crate::render::ago;
 use crate::{deploy, role};
 
-/// Manage the app's resources
+/// Manage the app's databases and other resources
 #[derive(Debug, clap::Parser)]
 #[command(args_conflicts_with_subcommands = true)]
-#[command(
-    override_usage = "flynn resource [--json]\nflynn resource add [--as <name>] <provider>\n\
-    flynn resource attach [--as <name>|--replace <resource>] <provider> <resource>\n\
-    flynn resource detach <provider> [<resource>]\n\
-    flynn resource remove [-y] <provider> [<resource>]\n\
-    flynn resource removed [--json] <provider>\n\
-    flynn resource restore [--as <name>] <provider> <removed>\n\
-    flynn resource operations [--json] [<id>]"
-)]
 pub(crate) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -67,7 +57,6 @@ enum Action {
     },
     /// Remove a resource and its data
     Remove {
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
         /// Name of the provider
@@ -77,7 +66,6 @@ enum Action {
     },
     /// List removed resources that can be restored
     Removed {
-        /// Print JSON
         #[arg(long)]
         json: bool,
         /// Name of the provider
@@ -94,7 +82,6 @@ enum Action {
     },
     /// List the app's operations on resources, or follow one
     Operations {
-        /// Print JSON
         #[arg(long)]
         json: bool,
         /// Operation ID
@@ -264,7 +251,7 @@ async fn removed(provider: &str, json: bool, context: &mut Context<'_>) -> Resul
             until.unwrap_or_default(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// The app's resource of the provider, if it has exactly one.

@@ -13,14 +13,17 @@ pub(crate) mod settings;
 pub(crate) mod validity;
 
 use controller_api::{Route, RouteKind};
-use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
+use crate::render;
+
+pub(crate) type Args = Listing<Action>;
 
 /// Manage routes
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn route [--json]\n\
+#[derive(Debug, clap::Subcommand)]
+#[command(override_usage = "flynn route [list] [--json]\n\
     flynn route add [http] [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--leader] [--no-leader] \
 [--no-drain-backends] [--disable-keep-alives] [--log-requests] [<setting>...] <domain>[/<path>]\n\
     flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]\n\
@@ -35,17 +38,7 @@ settings for HTTP routes:\n\
     --response-timeout <seconds> --max-body <size> --allow <networks> --add-user <name> --remove-user <name>\n\
     --redirect-to <domain> --no-redirect-to --strip-prefix --no-strip-prefix --rate-limit <rate>\n\
     --compress --no-compress")]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Add a route
     Add(Box<change::Add>),
     /// Update a route
@@ -54,7 +47,6 @@ enum Action {
     Check {
         /// DOMAIN or an ID; defaults to all HTTP routes
         route: Option<String>,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -90,36 +82,40 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         }
         return context.json(&routes);
     }
-    let mut header = vec!["ROUTE", "SERVICE", "ID", "STICKY", "LEADER", "PATH"];
+
     // Scripts count columns, so these appear only if they or a later one have content.
     let has_options = routes.iter().any(|route| !rewrite::shown(route).is_empty());
     let has_certificates = has_options
         || routes
             .iter()
             .any(|route| route.certificate.is_some() || route.managed_certificate.is_some());
-    header.extend(has_certificates.then_some("CERTIFICATE"));
-    header.extend(has_options.then_some("OPTIONS"));
-    let mut table = Table::with_header(&header);
+    let columns = [
+        ("ROUTE", true),
+        ("SERVICE", true),
+        ("ID", !context.is_terminal()),
+        ("STICKY", true),
+        ("LEADER", true),
+        ("PATH", true),
+        ("CERTIFICATE", has_certificates),
+        ("OPTIONS", has_options),
+    ];
     let now = chrono::Utc::now();
     let mut problems: Vec<String> = routes.iter().filter_map(managed::problem).collect();
     if routes.iter().any(|route| route.maintenance.is_some()) {
         problems
             .push("Maintenance mode is on: the HTTP routes respond with status 503.".to_owned());
     }
-    for route in routes {
+    let rows = routes.into_iter().map(|route| {
         let sticky = match route.kind {
             RouteKind::Http => route.sticky.to_string(),
             RouteKind::Tcp | RouteKind::Udp => String::new(),
         };
         let id = route.full_id().unwrap_or_default();
-        let certificate = has_certificates.then(|| managed::shown(&route, now));
-        let options = has_options.then(|| rewrite::shown(&route));
-        let mut cells =
-            vec![shown(&route), route.service, id, sticky, route.leader.to_string(), route.path];
-        cells.extend(certificate.into_iter().chain(options));
-        table.row(cells);
-    }
-    context.print(&table.render())?;
+        let (name, leader) = (shown(&route), route.leader.to_string());
+        let (certificate, options) = (managed::shown(&route, now), rewrite::shown(&route));
+        [name, route.service, id, sticky, leader, route.path, certificate, options]
+    });
+    context.table(&render::table(columns, rows))?;
     problems.into_iter().try_for_each(|problem| context.stderr(problem))
 }
 

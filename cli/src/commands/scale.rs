@@ -11,23 +11,23 @@ use controller_api::{Formation, ProcessCounts, Release, ScaleRequest};
 
 use self::progress::Progress;
 use self::request::Request;
-use crate::app;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
-use crate::deploy::{self, release_id};
 use crate::error::{Error, Result};
 use crate::job::note_sleeping;
+use crate::render::go_duration;
+use crate::{app, deploy};
 
 /// Show or change how many jobs of each process type run, and when they sleep or autoscale
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn scale [-n] [-r <release>] [-a] [--json] [<type>=<spec>...]\n\
+#[command(override_usage = "flynn scale [-d] [-r <release>] [-a] [--json] [<type>=<spec>...]\n\
     flynn scale <type> --sleep-after (<duration> | off)\n\
     flynn scale <type> [--min <count>] [--max <count>] [--target-requests <count>] [--target-cpu <percent>]\n\
     flynn scale <type> --disable-autoscale\n\
     flynn scale --status [--json]")]
 pub(crate) struct Args {
     /// Do not wait for scaling to complete
-    #[arg(short = 'n', long)]
+    #[arg(short = 'd', long = "detach", short_alias = 'n', alias = "no-wait")]
     no_wait: bool,
     /// Release to scale; defaults to the current one
     #[arg(short, long)]
@@ -35,7 +35,6 @@ pub(crate) struct Args {
     /// Show the formations of all releases
     #[arg(short, long)]
     all: bool,
-    /// Print JSON
     #[arg(long, conflicts_with = "specs")]
     json: bool,
     /// Show which process types sleep or autoscale, and the latest decisions with their reasons
@@ -144,7 +143,7 @@ async fn show_all(controller: &Controller, app: &str, context: &mut Context<'_>)
             context.stdout("")?;
         }
         let mark = if release.id == current { " (current)" } else { "" };
-        context.stdout(format!("{}{mark}", release_id(release)))?;
+        context.stdout(format!("{}{mark}", context.release_name(release)))?;
         let counts = counts.iter().flatten().map(|(name, count)| (name, *count));
         context.stdout(listed(counts.filter(|(_, count)| *count > 0)))?;
     }
@@ -178,10 +177,13 @@ async fn change(
     if let Some((events, progress)) = waiting {
         let job_timeout = wait::job_timeout(controller, app, release);
         wait::until_complete(events, &response, progress, job_timeout, context).await?;
-        context.stdout(format!(
-            "\nscale completed in {}",
-            crate::render::go_duration(started.elapsed())
-        ))?;
+        let took = started.elapsed();
+        let took = if context.is_terminal() {
+            format!("{:.1}s", took.as_secs_f64())
+        } else {
+            go_duration(took)
+        };
+        context.stdout(format!("\nscale completed in {took}"))?;
     }
     Ok(())
 }

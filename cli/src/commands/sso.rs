@@ -4,30 +4,16 @@ use controller_api::{GroupMapping, SsoEmail, SsoSettings};
 use kit_terminal::Table;
 
 use crate::account::{self, explain_sso};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Manage single sign-on with an OpenID Connect provider
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn sso [--json]\n\
-    flynn sso set [--issuer <url>] [--client-id <id>] [--client-secret-file <file>] [options]\n\
-    flynn sso map <mapping>...\n\
-    flynn sso unmap <group> [--team <team>]\n\
-    flynn sso require on|off\n\
-    flynn sso unlink <email>\n\
-    flynn sso disable [-y]")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage single sign-on with an OpenID Connect provider
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Configure the provider, or change some of its settings
     ///
     /// The first call needs --issuer, --client-id, --client-secret-file, and --map or --domains. An empty value clears an optional setting.
@@ -58,15 +44,15 @@ enum Action {
         email: String,
     },
     /// Turn single sign-on off, and delete its settings
+    #[command(name = "remove", alias = "disable")]
     Disable {
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
     },
 }
 
 #[derive(Debug, Default, clap::Args)]
-struct Changes {
+pub(crate) struct Changes {
     /// The provider's issuer URL
     #[arg(long, value_name = "url")]
     issuer: Option<String>,
@@ -234,5 +220,5 @@ async fn show(json: bool, controller: &Controller, context: &mut Context<'_>) ->
         let label = if identity.blocked { "Blocked:" } else { "Linked:" };
         table.row([label.to_owned(), format!("{} (subject {})", identity.email, identity.subject)]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

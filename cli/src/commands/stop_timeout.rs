@@ -2,51 +2,37 @@
 
 use std::time::Duration;
 
-use controller_api::DEFAULT_STOP_TIMEOUT;
-use kit_terminal::Table;
+use controller_api::{DEFAULT_STOP_TIMEOUT, ProcessSettings};
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::requested;
 use crate::error::Result;
 use crate::render::parse_seconds;
 
-/// List or change how long a stopping job gets for open requests, and then to exit after SIGTERM
-#[derive(Debug, clap::Parser)]
-#[command(
-    args_conflicts_with_subcommands = true,
-    override_usage = "flynn stop-timeout [--json]\n\
-    flynn stop-timeout set <type> <duration>\nflynn stop-timeout unset <type>"
-)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Option<Action>,
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// List or change how long a stopping job gets for open requests, and then to exit after SIGTERM
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Set the stop timeout and deploy a release with it
     Set {
-        /// Process type
-        #[arg(value_name = "TYPE")]
         process_type: String,
         /// Seconds or minutes, such as 90s or 5m; at most 15m
         #[arg(value_parser = parse_timeout)]
         duration: Duration,
     },
     /// Return to the default of 30 seconds
-    Unset {
-        /// Process type
-        #[arg(value_name = "TYPE")]
-        process_type: String,
-    },
+    Unset { process_type: String },
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (name, timeout) = match args.action {
-        None => return list(args.json, context).await,
+        None => {
+            let row =
+                |it: ProcessSettings| format!("{}s", it.stop_timeout.duration().as_secs_f64());
+            return requested::list_settings("TIMEOUT", row, args.json, context).await;
+        }
         Some(Action::Set { process_type, duration }) => (process_type, Some(duration)),
         Some(Action::Unset { process_type }) => (process_type, None),
     };
@@ -60,18 +46,4 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
     parse_seconds(text).map_err(|_| "expected 1s to 15m, for example 90s or 5m")
-}
-
-async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let settings = controller.process_settings(&app).await.map_err(requested::explain)?;
-    if json {
-        return context.json(&settings);
-    }
-    let mut table = Table::with_header(&["TYPE", "TIMEOUT"]);
-    for process in settings {
-        let seconds = process.stop_timeout.duration().as_secs_f64();
-        table.row([process.process_type, format!("{seconds}s")]);
-    }
-    context.print(&table.render())
 }

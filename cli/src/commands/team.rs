@@ -4,30 +4,16 @@ use controller_api::{Role, Team};
 use kit_terminal::Table;
 
 use crate::account;
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 
-/// Manage teams and their members
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn team [--json]\n\
-    flynn team create <team>\n\
-    flynn team show [--json] <team>\n\
-    flynn team delete <team>\n\
-    flynn team add [-y] <team> <email> --role <role>\n\
-    flynn team remove <team> <email>\n\
-    flynn team move [-a <app>] <team>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage teams and their members
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Create a team
     Create {
         /// Name of the team
@@ -35,13 +21,13 @@ enum Action {
     },
     /// Show a team's apps and members
     Show {
-        /// Print JSON
         #[arg(long)]
         json: bool,
         /// Name of the team
         team: String,
     },
     /// Delete a team that has no apps, groups or members
+    #[command(hide = true)]
     Delete {
         /// Name of the team
         team: String,
@@ -59,12 +45,12 @@ enum Action {
         #[arg(long, value_name = "role", value_parser = account::app_role())]
         role: Role,
     },
-    /// Remove a member from a team
+    /// Remove a member from a team, or remove a team that has no apps, groups or members
     Remove {
         /// Name of the team
         team: String,
-        /// Email address of the user
-        email: String,
+        /// Email address of the member; omit it to remove the team
+        email: Option<String>,
     },
     /// Move the app to another team
     Move {
@@ -90,7 +76,7 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
         Some(Action::Create { team }) => {
             context.stderr(format!("Created team {}.", controller.create_team(&team).await?.name))
         }
-        Some(Action::Delete { team }) => {
+        Some(Action::Delete { team } | Action::Remove { team, email: None }) => {
             controller.delete_team(&team).await?;
             context.stderr(format!("Deleted team {team}."))
         }
@@ -99,12 +85,10 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
                 async |update: &_| controller.set_team_member(&team, &email, update).await;
             account::grant(role, yes, request, context).await
         }
-        Some(Action::Remove { team, email }) => {
+        Some(Action::Remove { team, email: Some(email) }) => {
             let removed = controller.remove_role(Some(&team), &email).await?;
             context.stderr(format!("Removed {email} from team {team}."))?;
-            for text in removed.warnings {
-                context.stderr(format!("warning: {text}"))?;
-            }
+            context.warn(removed.warnings)?;
             warn_of_app_grants(&team, &email, controller, context).await?;
             context.stderr(
                 "hint: their schedules and detached jobs keep running, and they may know secrets: follow \
@@ -118,7 +102,7 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
                 return context.stderr(format!("{app} is already in team {team}."));
             }
             context.stderr(format!("Moved {app} from team {old} to team {team}."))?;
-            moved.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
+            context.warn(&moved.warnings)
         }
     }
 }

@@ -18,10 +18,6 @@ use crate::variables::key_value;
 ///
 /// A deployed template is a compose project: `flynn compose -p PROJECT` manages it.
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn template list [--catalog <catalog>] [--json] [<text>]\n\
-        flynn template show [--catalog <catalog>] [--json] <template>\n\
-        flynn template deploy [--catalog <catalog>] [-p <project>] [--set <name>=<value>]... [options] <template>\n\
-        flynn template variables [--json] <project>")]
 pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
@@ -36,7 +32,6 @@ enum Action {
         text: Option<String>,
         #[command(flatten)]
         catalog: CatalogArg,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -47,7 +42,6 @@ enum Action {
         name: String,
         #[command(flatten)]
         catalog: CatalogArg,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -58,7 +52,6 @@ enum Action {
         /// Name of the project
         #[arg(value_name = "project")]
         project: String,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -79,7 +72,7 @@ struct DeployArgs {
     #[command(flatten)]
     catalog: CatalogArg,
     /// Name of the project (default: the template's name)
-    #[arg(short, long, value_name = "project")]
+    #[arg(short, long = "project", alias = "project-name", value_name = "project")]
     project_name: Option<String>,
     /// Replace a variable, also in later deployments. Without a value, that of the shell variable is
     /// used
@@ -138,7 +131,7 @@ fn list(templates: &[Template], context: &mut Context<'_>) -> Result<()> {
     for Template { name, version, description, .. } in templates {
         table.row([name.clone(), format!("{version:.20}"), format!("{description:.80}")]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn show(template: &Template, context: &mut Context<'_>) -> Result<()> {
@@ -150,7 +143,7 @@ fn show(template: &Template, context: &mut Context<'_>) -> Result<()> {
             table.row([label, value]);
         }
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     for (name, file) in files {
         let text = String::from_utf8_lossy(&file.data).replace("\r\n", "\n");
         context.stdout(format!("\n# {name}\n{}", text.trim_end()))?;

@@ -5,28 +5,18 @@ use controller_api::{NewToken, Role, Token};
 use kit_terminal::Table;
 
 use crate::account::{self, rights, time};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::TOKEN_PREFIX;
 use crate::render::ago;
 
-/// Manage tokens for scripts and CI, and login sessions
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn token [--json]\n\
-    flynn token create <name> [--team <team> | --app <app>] [--role <role>] [--expires <lifetime>]\n\
-    flynn token revoke <name>|<id>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage tokens for scripts and CI, and login sessions
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Create a token and print it, which happens only once
     ///
     /// --team or --app limits it to that team or app. It never has more rights than you have. To use it, set FLYNN_TOKEN.
@@ -42,8 +32,11 @@ enum Action {
         /// How long the token is valid, for example 12h or 1y (default: 90d)
         #[arg(long, value_name = "lifetime", value_parser = account::parse_lifetime)]
         expires: Option<u64>,
+        #[arg(long)]
+        json: bool,
     },
     /// Revoke a token or a session, with the invitations that it issued
+    #[command(name = "remove", alias = "revoke")]
     Revoke {
         /// Name of the token, or the ID that flynn token shows
         token: String,
@@ -57,24 +50,29 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let result = match args.action {
         None => list(args.json, &controller, context).await,
-        Some(Action::Create { name, team, role, expires }) => {
+        Some(Action::Create { name, team, role, expires, json }) => {
             let app = account::scope_app(team.as_deref(), context)?;
             let new = NewToken { name, team, app, role, expires_in: expires };
-            create(&new, &controller, context).await
+            create(&new, json, &controller, context).await
         }
         Some(Action::Revoke { token }) => revoke(&token, &controller, context).await,
     };
     account::explain(result, &controller, "token").await
 }
 
-async fn create(new: &NewToken, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
+async fn create(
+    new: &NewToken,
+    json: bool,
+    controller: &Controller,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let issued = controller.create_token(new).await?;
     let token = &issued.token;
     let until =
         token.expires_at.map(|at| format!(", valid until {}", time(at))).unwrap_or_default();
     let (name, rights) = (&token.name, rights(token));
     context.stderr(format!("Created token {name} ({rights}){until}. It is shown only once."))?;
-    context.stdout(&issued.secret)?;
+    if json { context.json(&issued) } else { context.stdout(&issued.secret) }?;
     // The token exists, so a failed listing must not fail the command.
     let tokens = controller.tokens().await.unwrap_or_default();
     let is_live = |other: &Token| other.expires_at.is_none_or(|at| at.0 > Utc::now());
@@ -82,7 +80,7 @@ async fn create(new: &NewToken, controller: &Controller, context: &mut Context<'
     for other in tokens.iter().filter(|other| other.id != token.id && !other.session) {
         if is_namesake(other) && is_live(other) {
             context.stderr(format!(
-                "warning: an older token named {name} is still valid. To revoke it: flynn token revoke {}",
+                "warning: an older token named {name} is still valid. To revoke it: flynn token remove {}",
                 other.id
             ))?;
         }
@@ -108,7 +106,7 @@ async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) ->
             token.last_used_at.map_or_else(never, |at| ago(Some(at.0), Utc::now())),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 async fn revoke(wanted: &str, controller: &Controller, context: &mut Context<'_>) -> Result<()> {

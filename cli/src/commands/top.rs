@@ -57,7 +57,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.json {
         return context.json(&usage);
     }
-    if args.once || !context.environment.prints_to_terminal {
+    if args.once || !context.is_terminal() {
         context.print(&usage.table(args.types))?;
         return usage.warning().map_or(Ok(()), |warning| context.stderr(warning));
     }

@@ -4,6 +4,7 @@ use controller_api::NewTrustRule;
 use kit_terminal::Table;
 
 use crate::account::{default_audience, explain_sso};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -13,24 +14,13 @@ use crate::variables::key_value;
 
 const GITHUB_ISSUER: &str = "https://token.actions.githubusercontent.com";
 
+pub(crate) type Args = Listing<Action>;
+
 /// Manage which CI jobs may deploy the app without a stored token
 ///
 /// A job that matches a rule logs in with flynn login --oidc-app.
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn trust [--json]\n\
-    flynn trust add <name> --issuer <url> --subject <subject> [options]\n\
-    flynn trust remove <name>")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
-
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Let the jobs with these claims deploy the app
     Add(Rule),
     /// Remove a rule, and revoke the tokens that it has issued
@@ -41,7 +31,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Rule {
+pub(crate) struct Rule {
     /// Name of the rule, for lists and the audit log
     name: String,
     /// The URL in the claim iss of the jobs' tokens
@@ -124,5 +114,5 @@ async fn list(
         let owner = rule.user.unwrap_or_else(|| "-".to_owned());
         table.row([rule.name, rule.issuer, rule.subject, rule.audience, owner, claims.join(" ")]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

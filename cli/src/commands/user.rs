@@ -9,52 +9,26 @@ use kit_terminal::Table;
 
 use crate::account::credentials::Credentials;
 use crate::account::{self, describe_grant};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Manage users and invitations, and your own password and second factor
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-#[command(override_usage = "flynn user [--json]\n\
-    flynn user invite <email> [--team <team> | --app <app>] --role <role> [--expires <lifetime>]\n\
-    flynn user invitations [--json]\n\
-    flynn user uninvite <email>|<id>\n\
-    flynn user remove [-y] <email>\n\
-    flynn user reset <email>\n\
-    flynn user promote [-y] <email>\n\
-    flynn user demote <email>\n\
-    flynn user password [--revoke] [--password-stdin] [--totp <code>]\n\
-    flynn user credentials [--revoke] [--json]\n\
-    flynn user totp enable|disable|recovery-codes [--password-stdin] [--totp <code>]")]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage users and invitations, and your own password and second factor
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Print a single-use link that gives a new or existing user a role
     ///
     /// The role is on the team of --team, on the app of --app, or cluster-admin with neither.
     Invite(invitations::Invite),
-    /// List pending invitations and password resets
-    Invitations {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
-    /// Revoke a pending invitation or password reset
-    Uninvite {
-        /// Email address, or the ID that flynn user invitations shows
-        invitation: String,
-    },
+    /// List or revoke pending invitations and password resets
+    Invitations(Listing<invitations::Action>),
+    #[command(hide = true)]
+    Uninvite { invitation: String },
     /// Delete a user with all roles, sessions and tokens
     Remove {
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
         /// Email address of the user
@@ -62,6 +36,8 @@ enum Action {
     },
     /// Print a single-use link for a user who has lost the password or the second factor
     Reset {
+        #[arg(long)]
+        json: bool,
         /// Email address of the user
         email: String,
     },
@@ -95,7 +71,6 @@ enum Action {
         /// Revoke all of them
         #[arg(long)]
         revoke: bool,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -116,11 +91,17 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
     let Some(action) = args.action else { return list(args.json, controller, context).await };
     match action {
         Action::Invite(args) => invitations::invite(args, controller, context).await,
-        Action::Invitations { json } => invitations::list(json, controller, context).await,
-        Action::Uninvite { invitation } => {
-            invitations::revoke(&invitation, controller, context).await
+        Action::Invitations(Listing { json, action: None }) => {
+            invitations::list(json, controller, context).await
         }
-        Action::Reset { email } => invitations::reset(&email, controller, context).await,
+        Action::Uninvite { invitation }
+        | Action::Invitations(Listing {
+            action: Some(invitations::Action::Remove { invitation }),
+            ..
+        }) => invitations::revoke(&invitation, controller, context).await,
+        Action::Reset { email, json } => {
+            invitations::reset(&email, json, controller, context).await
+        }
         Action::Remove { yes, email } => {
             let question = format!("Delete {email} with all roles, sessions and tokens?");
             if !yes && !context.confirm(&question)? {
@@ -136,7 +117,7 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
         Action::Demote { email } => {
             let removed = controller.remove_role(None, &email).await?;
             context.stderr(format!("{email} is no longer a cluster admin."))?;
-            removed.warnings.iter().try_for_each(|text| context.stderr(format!("warning: {text}")))
+            context.warn(&removed.warnings)
         }
         Action::Password { revoke, credentials } => {
             own::password(&credentials, revoke, controller, context).await
@@ -160,5 +141,5 @@ async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) ->
         let roles = if roles.is_empty() { "none" } else { &roles };
         table.row([user.email.as_str(), totp, user.invited_by.as_str(), roles]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -5,9 +5,14 @@ use crate::error::Result;
 
 /// Show the version
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn version")]
-pub(crate) struct Args {}
+pub(crate) struct Args {
+    #[arg(long)]
+    json: bool,
+}
 
-pub(crate) async fn run(_args: Args, context: &mut Context<'_>) -> Result<()> {
+pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    if args.json {
+        return context.json(&serde_json::json!({"version": crate::VERSION}));
+    }
     context.stdout(crate::VERSION)
 }

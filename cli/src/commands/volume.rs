@@ -9,33 +9,26 @@ use controller_api::{
     SharedVolume, Volume, VolumeError, VolumeState, check_volume_name, parse_volume_size,
 };
 
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
+pub(crate) type Args = Listing<Action>;
+
 /// Manage volumes: directories whose files outlive jobs and releases
-#[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn volume [--json]\n\
+#[derive(Debug, clap::Subcommand)]
+#[command(override_usage = "flynn volume [list] [--json]\n\
     flynn volume add [--size <size>] <type>:<path>\n\
     flynn volume add --name <name> [--from <app>] [--read-only] [--size <size>] <type>:<path>\n\
     flynn volume resize --size <size> (<type>:<path> | <name>)\n\
     flynn volume remove [-y] (<type>:<path> | <name>)\n\
     flynn volume removed [--deleted-apps] [--json]\n\
     flynn volume restore [--from <app>] (<type>:<path> | <name>)\n\
-    flynn volume move [--to <host> | --cancel] [--no-wait] (<type>:<path> | <name> | <id>)\n\
+    flynn volume move [--to <host> | --cancel] [-d] (<type>:<path> | <name> | <id>)\n\
     flynn volume moves [--json]\n\
     flynn volume decommission <id>")]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Add a volume, such as web:/data. Each job of the process type gets its own, unless it has a name
     Add {
         /// Share the volume with all jobs that use this name. An existing volume at the path keeps its files
@@ -63,7 +56,6 @@ enum Action {
     },
     /// Remove a volume and its files. For a shared volume, TYPE:PATH only unmounts it
     Remove {
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
         /// The volume as TYPE:PATH, such as web:/data, or the name of a shared volume
@@ -74,7 +66,6 @@ enum Action {
         /// List the volumes of deleted apps that this app can get
         #[arg(long)]
         deleted_apps: bool,
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },
@@ -90,7 +81,6 @@ enum Action {
     Move(moves::Args),
     /// List the moves of volumes and their progress
     Moves {
-        /// Print JSON
         #[arg(long)]
         json: bool,
     },

@@ -10,9 +10,7 @@ use crate::rc::RcError;
 
 /// Show who you are logged in as, and your roles
 #[derive(Debug, clap::Parser)]
-#[command(override_usage = "flynn whoami [--json]")]
 pub(crate) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
 }

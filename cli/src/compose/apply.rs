@@ -155,7 +155,7 @@ impl Change {
             context.stderr(format!("To follow it, run `flynn compose -p {name} wait`."))?;
             return context.stdout(id);
         }
-        if context.environment.prints_to_terminal {
+        if context.is_terminal() {
             context.stderr(format!(
                 "This continues if you interrupt it; to stop it, run `flynn compose -p {name} cancel`."
             ))?;

@@ -104,7 +104,7 @@ fn show(
                 flag.as_str(),
             ]);
         }
-        context.print(&table.render())?;
+        context.table(&table)?;
     }
     if *hidden > 0 {
         context.stderr(format!(

@@ -32,7 +32,7 @@ pub(crate) async fn run(
         request.kind,
         OperationKind::Rotate | OperationKind::Fork | OperationKind::Recover
     );
-    if is_long && context.environment.prints_to_terminal {
+    if is_long && context.is_terminal() {
         context.stderr(
             "This continues if you interrupt it; `flynn resource operations` shows its result.",
         )?;
@@ -82,7 +82,7 @@ async fn follow(
     Ok(operation)
 }
 
-/// Prints a sentence about a complete operation, with the ID of its release if it has created one.
+/// Prints a sentence about a complete operation, with the ID of its release for scripts.
 pub(crate) fn report(
     operation: &Operation,
     verb: &str,
@@ -90,7 +90,7 @@ pub(crate) fn report(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let resource = operation.resource.as_ref().map_or("", |id| id.as_str());
-    match &operation.release {
+    match operation.release.as_ref().filter(|_| !context.is_terminal()) {
         Some(release) => {
             context.stderr(format!("{verb} resource {resource}{before_release} {release}."))
         }
@@ -130,5 +130,5 @@ pub(crate) async fn list(
             operation.error.unwrap_or_default().lines().next().unwrap_or_default().to_owned(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

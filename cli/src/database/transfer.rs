@@ -71,7 +71,7 @@ pub(crate) async fn dump(
     progress.end();
     let warnings = warnings.map_err(Error::plain)?;
     file.map_or(Ok(()), Output::finish)?;
-    warn(&warnings, context)
+    context.warn(warnings)
 }
 
 /// A dump to restore.
@@ -212,9 +212,5 @@ pub(crate) async fn finish(
     let work = async { Ok(started.await?.finish(|phase| progress.set_phase(phase)).await?) };
     let warnings = unless_interrupted("interrupted", work).await;
     progress.end();
-    warn(&warnings?, context)
-}
-
-fn warn(warnings: &[String], context: &mut Context<'_>) -> Result<()> {
-    warnings.iter().try_for_each(|warning| context.stderr(format!("warning: {warning}")))
+    context.warn(warnings?)
 }

@@ -88,16 +88,25 @@ pub(crate) async fn follow_queued(
     controller: &Controller,
     queued: &Build,
     detach: bool,
+    json: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
     let number = queued.number;
     if detach {
-        return context.stdout(number);
+        return if json { context.json(queued) } else { context.stdout(number) };
     }
     context.stderr(format!(
         "Queued build {number}. It continues without this terminal; to stop it, run `flynn build cancel {number}`."
     ))?;
-    follow(controller, queued, context).await
+    if !json {
+        return follow(controller, queued, context).await;
+    }
+    // The build's output goes to stderr, so that stdout has only the JSON.
+    std::mem::swap(&mut context.streams.out, &mut context.streams.err);
+    let followed = follow(controller, queued, context).await;
+    std::mem::swap(&mut context.streams.out, &mut context.streams.err);
+    context.json(&controller.build(queued.app.as_str(), &number.to_string()).await?)?;
+    followed
 }
 
 /// Uploads the parts of the image that the cluster does not have.

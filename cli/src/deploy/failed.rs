@@ -30,6 +30,6 @@ pub(crate) async fn show(
     if lines.is_empty() {
         return Ok(());
     }
-    context.stderr(format!("Last log lines of {} {id}:", job.process_type))?;
+    context.stderr(format!("Last log lines of {}:", context.job_name(job)))?;
     lines.iter().try_for_each(|line| context.stderr(format!("    {line}")))
 }

@@ -1,12 +1,13 @@
 //! Deployments that the controller creates itself, for a restart or a changed setting.
 
-use controller_api::{DeployRefusal as _, Deployment, RunSettingsChange};
+use controller_api::{Deployment, ProcessSettings, RunSettingsChange};
 use kit_http::ClientError;
 
-use super::{ATTEMPTS, finish, wait_for_others};
+use super::{finish, send_when_idle};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::render;
 
 /// Sends a request that starts a deployment, after any other deployment has finished.
 pub(crate) async fn send<T, F: Future<Output = Result<T, ClientError>>>(
@@ -15,16 +16,7 @@ pub(crate) async fn send<T, F: Future<Output = Result<T, ClientError>>>(
     context: &mut Context<'_>,
     request: impl Fn() -> F,
 ) -> Result<T> {
-    let (mut is_reported, mut attempts) = (false, 0);
-    loop {
-        attempts += 1;
-        match request().await {
-            Err(error) if error.is_deploy_in_progress() && attempts < ATTEMPTS => {
-                wait_for_others(controller, app, &mut is_reported, context).await?;
-            }
-            response => return response.map_err(explain),
-        }
-    }
+    send_when_idle(controller, app, context, request).await.map_err(Error::plain)
 }
 
 /// Waits for the deployment of a changed setting, if there is one, and prints the setting's new `state`.
@@ -48,7 +40,10 @@ pub(crate) async fn finish_change(
             error
         }
     })?;
-    let release = deployment.new_release.map(|id| id.to_string()).unwrap_or_default();
+    let release = match &deployment.new_release {
+        Some(id) => super::name(controller, id, context).await,
+        None => String::new(),
+    };
     context.stderr(format!("Created release {release}: {state}."))
 }
 
@@ -73,4 +68,20 @@ pub(crate) async fn change_run_settings(
     let request = || controller.change_run_settings(&app, name, change);
     let deployment = send(&controller, &app, context, request).await?;
     finish_change(&controller, &app, deployment, state, context).await
+}
+
+/// Prints one setting of each process type below `title`, or all their settings as JSON.
+pub(crate) async fn list_settings(
+    title: &str,
+    describe: fn(ProcessSettings) -> String,
+    json: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let settings = controller.process_settings(&app).await.map_err(explain)?;
+    if json {
+        return context.json(&settings);
+    }
+    let rows = settings.into_iter().map(|it| [it.process_type.clone(), describe(it)]);
+    context.table(&render::table([("TYPE", true), (title, true)], rows))
 }

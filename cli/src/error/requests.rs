@@ -3,6 +3,7 @@
 use kit_http::ClientError;
 
 use super::{Error, Result};
+use crate::connection::Controller;
 
 /// The error of a request that older controllers do not know.
 pub(crate) fn request_failed(error: ClientError) -> Error {
@@ -56,4 +57,20 @@ pub(crate) fn confirmed(change: &str, unconfirmed: &[String]) -> Result<()> {
     Err(Error::msg(format!("{change}, but not all routers have applied it:\n  {routers}")).hint(
         "the change is kept and applies when they are ready; check them with `flynn-host doctor`",
     ))
+}
+
+/// Tells a controller without an endpoint from a missing app.
+pub(crate) async fn supported<T>(
+    controller: &Controller,
+    app: &str,
+    feature: &str,
+    response: Result<T, ClientError>,
+) -> Result<T> {
+    match response.map_err(Error::from) {
+        Err(error) if error.is_missing() => {
+            controller.app(app).await?;
+            Err(Error::unsupported(feature))
+        }
+        other => other,
+    }
 }

@@ -22,9 +22,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let request = || controller.restart(&app, &target);
     let deployment = requested::send(&controller, &app, context, request).await?;
     let restart = deployment.restart.clone().unwrap_or_default();
-    for warning in &restart.warnings {
-        context.stderr(format!("warning: {warning}"))?;
-    }
+    context.warn(&restart.warnings)?;
     // Restarting a sleeping app only wakes it, which the warning has said.
     if restart.jobs.is_empty() && !restart.warnings.is_empty() {
         return deploy::finish(&controller, &app, &deployment, context).await;

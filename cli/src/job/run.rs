@@ -21,12 +21,12 @@ use crate::words::needs_shell;
     override_usage = "flynn run [-d] [-r <release>] [-e <entrypoint>] [-u <user>] [-l] [--limits <limits>] \
     [--profiles <profiles>] [--mounts-from <proc>] [--time-limit <duration>] [--retries <count>] [--] \
     <command> [<argument>...]\n\
-    flynn run --process <type> [<options>] [--] [<command> [<argument>...]]"
+    flynn run --process-type <type> [<options>] [--] [<command> [<argument>...]]"
 )]
 pub struct Args {
     /// Run in the background; output goes to the app's log
     #[arg(short, long)]
-    detached: bool,
+    detach: bool,
     /// Release to run; defaults to the current one
     #[arg(short, long)]
     release: Option<String>,
@@ -34,7 +34,7 @@ pub struct Args {
     #[arg(short, long)]
     entrypoint: Option<String>,
     /// Use this process type's entrypoint, variables, user, directory, limits and mounts, and by default its command
-    #[arg(long, value_name = "type", conflicts_with = "entrypoint")]
+    #[arg(long = "process-type", value_name = "type", conflicts_with = "entrypoint")]
     process: Option<String>,
     /// User name or ID to run as; defaults to the image's user
     #[arg(short, long)]
@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long)]
     mounts_from: Option<String>,
     /// Stop the job after this time, for example 90s, 15m or 2h; its exit status is then 124
-    #[arg(long, value_name = "duration", value_parser = wait::parse_time_limit)]
+    #[arg(long, alias = "t", value_name = "duration", value_parser = wait::parse_time_limit)]
     time_limit: Option<u32>,
     /// Repeat the job up to this many times if it fails. It then has no input, and its output is printed after each
     /// attempt
@@ -103,7 +103,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.retries > 0 {
         let run = NewRun { job: NewJob { disable_log: false, ..job }, retries: args.retries };
         let run = controller.create_run(&app, &run).await.map_err(wait::failed)?;
-        if args.detached {
+        if args.detach {
             return context.stdout(short_id(&run.id));
         }
         return wait_for(&controller, &app, &run, context).await;
@@ -112,7 +112,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         // A controller without schedules would ignore the limit.
         controller.schedules(&app).await.map_err(wait::failed)?;
     }
-    if args.detached {
+    if args.detach {
         let job = controller.run_job(&app, &job).await?;
         return context.stderr(shown_id(&job));
     }
@@ -180,7 +180,7 @@ pub fn new_job(
         release: release.id.clone(),
         release_env: true,
         env: args.env.clone(),
-        disable_log: !args.detached && !args.enable_log,
+        disable_log: !args.detach && !args.enable_log,
         // Older controllers read these fields.
         entrypoint: command.iter().take(1).cloned().collect(),
         cmd: command.iter().skip(1).cloned().collect(),

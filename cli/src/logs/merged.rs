@@ -18,7 +18,7 @@ pub(crate) struct Args {
     #[arg(short, long)]
     follow: bool,
     /// Show at most this many earlier lines of each service
-    #[arg(short = 'n', long, value_name = "lines")]
+    #[arg(short = 'n', long = "number", alias = "tail", value_name = "lines")]
     tail: Option<u32>,
     /// Show timestamps
     #[arg(short, long)]
@@ -73,7 +73,7 @@ async fn stored(controller: &Controller, app: &str, args: &Args) -> Result<Vec<M
     let mut messages = Vec::new();
     if args.tail != Some(0) {
         let query = query(args.tail.map(|lines| lines.to_string()), false);
-        let keep = |message| {
+        let keep = async |message: Message| -> Result<()> {
             messages.push(message);
             Ok(())
         };
@@ -100,7 +100,7 @@ async fn follow(
         printed.restart(first);
         let replays = args.tail != Some(0) || !printed.is_empty();
         let query = query(replays.then(|| ALL_LINES.to_owned()), true);
-        let print_new = |message: Message| {
+        let print_new = async |message: Message| -> Result<()> {
             if !message.is_new(&mut printed) {
                 return Ok(());
             }

@@ -107,14 +107,14 @@ async fn help_lists_the_commands_and_their_options() {
         help.out
     );
     assert_eq!(user.flynn("help scale").await, user.flynn("scale --help").await);
-    assert!(user.flynn("scale -h").await.out.contains("--no-wait"));
+    assert!(user.flynn("scale -h").await.out.contains("--detach"));
     let json: serde_json::Value =
         serde_json::from_str(&user.flynn("help --json").await.out).unwrap();
     assert!(json["ps"].as_str().unwrap().contains("flynn ps [-a]"));
     let unknown = "2| zz is not a flynn command. See 'flynn help'";
     TestUser::check(&user.flynn("help zz").await, 1, &[unknown]);
     let usage = [
-        "1| usage: flynn env [-t <proc>] [--json]",
+        "1| usage: flynn env [list] [-t <proc>] [--json]",
         "1|        flynn env set [-t <proc>] <var>=<val>...",
     ];
     let output = user.flynn("env set").await;

@@ -2,20 +2,27 @@
 
 use std::process::Command;
 
-use crate::invocation::TestUser;
-
 /// Lines that end in a prefix, and the only word that completes each.
-const CASES: [(&str, &str); 9] = [
+const CASES: [(&str, &str); 15] = [
     ("flynn sca", "scale"),
     ("flynn -a shop rele", "release"),
     ("flynn --clu", "--cluster"),
     ("flynn release rollb", "rollback"),
     ("flynn log --foll", "--follow"),
     ("flynn env set --ap", "--app"),
-    ("flynn deployment batch-size --he", "--help"),
     ("flynn deployment strategy in-b", "in-batches"),
-    ("flynn pg backups ena", "enable"),
+    ("flynn cluster backup schedule dr", "drill"),
+    ("flynn help compose rollb", "rollback"),
+    ("flynn -a sh", "shop"),
+    ("flynn log --app sh", "shop"),
+    ("flynn log -t w", "web"),
+    ("flynn -a shop restart w", "web"),
+    ("flynn resource add po", "postgres"),
+    ("flynn template deploy uma", "umami"),
 ];
+
+/// Stands in for the client, which is not built for these tests: it prints what the client has printed for the same words.
+const CLIENT: &str = "#!/bin/sh\ncat \"$HOME/flynn $*\"\n";
 
 /// Calls the registered function as readline does.
 const BASH: &str = r#"
@@ -55,20 +62,38 @@ for line in $argv
 end";
 
 async fn assert_completes(shell: &str, driver: &str) {
-    let user = TestUser::new();
+    let user = crate::snapshots::shop().await;
     let script = user.flynn(&format!("completion {shell}")).await;
     assert_eq!((script.status, script.err.as_str()), (0, ""));
     let home = user.home.path();
     std::fs::write(home.join("_flynn"), script.out).expect("a writable home");
     std::fs::write(home.join("driver"), driver).expect("a writable home");
+    for (line, _) in CASES {
+        let words = line.replacen("flynn", "__complete --", 1);
+        std::fs::write(home.join(format!("flynn {words}")), user.flynn(&words).await.out)
+            .expect("a writable home");
+    }
+    std::fs::write(home.join("client"), CLIENT).expect("a writable home");
+    // A file that this process has opened for writing may be busy in a child of another test.
+    let mut install = Command::new("install");
+    assert!(
+        install
+            .args(["-D", "client", "bin/flynn"])
+            .current_dir(home)
+            .status()
+            .expect("install")
+            .success()
+    );
     // Without this directory, fish starts to index the manual pages in the background.
     std::fs::create_dir_all(home.join(".local/share/fish/generated_completions")).expect("a home");
     let mut command = Command::new(shell);
     command.arg("driver").args(CASES.map(|(line, _)| line)).current_dir(home).env_clear();
-    command.env("PATH", "/usr/bin:/bin").env("HOME", home).env("TERM", "xterm");
+    command
+        .env("PATH", format!("{}/bin:/usr/bin:/bin", home.display()))
+        .env("HOME", home)
+        .env("TERM", "xterm");
     let done = command.output().expect("the shell is installed");
-    // zsh appends `=` to an option that takes a value.
-    let completed = String::from_utf8_lossy(&done.stdout).replace("=\n", "\n");
+    let completed = String::from_utf8_lossy(&done.stdout);
     assert_eq!(completed.lines().collect::<Vec<_>>(), CASES.map(|(_, word)| word), "{done:?}");
     assert!(done.stderr.is_empty(), "{done:?}");
 }

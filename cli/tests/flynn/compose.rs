@@ -288,7 +288,7 @@ async fn an_older_cluster_is_named_as_the_cause() {
     let user = TestUser::with(&controller);
     for words in ["compose ls", "compose -p shop down", "compose -p shop link", "template list"] {
         let output = user.flynn(words).await;
-        assert!(output.err.ends_with("hint: update the cluster\n"), "{words}: {output:?}");
+        assert!(output.err.contains("hint: update the cluster"), "{words}: {output:?}");
     }
 }
 

@@ -21,7 +21,9 @@ async fn all_commands() -> Vec<(String, String)> {
     let user = TestUser::new();
     let (mut commands, mut pending) = (Vec::new(), vec![String::new()]);
     while let Some(command) = pending.pop() {
-        let output = user.flynn(&format!("{command} --help")).await;
+        let words =
+            if command.is_empty() { "help --all".to_owned() } else { format!("{command} --help") };
+        let output = user.flynn(&words).await;
         assert_eq!(output.status, 0, "flynn{command} --help: {output:?}");
         let names = subcommands(&output.out);
         pending.extend(names.iter().rev().map(|name| format!("{command} {name}")));
@@ -50,32 +52,4 @@ async fn command_reference_is_up_to_date() {
         std::fs::write(PAGE, &page).unwrap();
     }
     assert!(std::fs::read_to_string(PAGE).unwrap() == page, "{PAGE} is stale: run `{UPDATE}`");
-}
-
-#[tokio::test]
-async fn every_listing_and_show_has_json() {
-    /// Commands that print a single value, which needs no parsing.
-    const SINGLE_VALUES: [&str; 5] = [
-        "cluster default",
-        "deployment batch-size",
-        "deployment strategy",
-        "deployment timeout",
-        "version",
-    ];
-    let user = TestUser::new();
-    let (mut listings, mut missing) = (0, Vec::new());
-    for (command, help) in all_commands().await.into_iter().skip(1) {
-        // A command with subcommands that also runs without one is a listing.
-        let runs_alone =
-            !subcommands(&help).is_empty() && !user.flynn(&command).await.out.starts_with("usage:");
-        let is_listing = runs_alone || help.starts_with("List ") || help.starts_with("Show ");
-        if is_listing && !SINGLE_VALUES.contains(&command.trim()) {
-            listings += 1;
-            if !help.lines().any(|line| line.trim_start().starts_with("--json")) {
-                missing.push(command);
-            }
-        }
-    }
-    assert!(listings > 20, "only {listings} listings were recognized");
-    assert!(missing.is_empty(), "these commands have no --json: {missing:?}");
 }

@@ -65,7 +65,7 @@ async fn an_ambiguous_app_option_is_an_error() {
 #[tokio::test]
 async fn consoles_refuse_an_app_option_among_their_arguments() {
     let demo = Demo::start().await;
-    for console in ["pg psql", "mysql console", "mongodb mongo", "redis redis-cli"] {
+    for console in ["pg console", "mysql console", "mongodb console", "redis console"] {
         for selected in ["", "-a demo", "-a production"] {
             let hint = format!("hint: to run in demo: flynn -a demo {console} ARGUMENTS");
             demo.fails(&format!("{selected} {console} -a demo"), &hint).await;

@@ -44,6 +44,6 @@ fn without_a_pin_the_root_certificates_decide() {
 
 /// This builds the parsers of all commands, which needs the most stack.
 #[test]
-fn completion_lists_the_commands() {
-    assert!(succeed(&mut User::new().flynn(&["completion", "bash"])).contains("deploy"));
+fn help_describes_all_commands() {
+    assert!(succeed(&mut User::new().flynn(&["help", "--json"])).contains("deploy"));
 }

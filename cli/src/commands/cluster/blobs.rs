@@ -6,6 +6,7 @@ use controller_api::{BlobStorage, BlobStorageUpdate, ClientError};
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES};
 use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -13,18 +14,10 @@ use crate::error::{Error, Result};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Store new files in a bucket or in the database, and move the existing ones there
     ///
     /// The cluster keeps running, and the move continues if this command is interrupted. Run it again with the same
@@ -37,7 +30,7 @@ enum Action {
         #[arg(long, value_name = "days")]
         keep_days: Option<u16>,
         /// Do not wait until the existing files are moved
-        #[arg(long)]
+        #[arg(short, long)]
         detach: bool,
     },
 }

@@ -9,7 +9,6 @@ use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
 }
@@ -25,7 +24,7 @@ pub(super) async fn hosts(args: Args, context: &mut Context<'_>) -> Result<()> {
     for host in &hosts {
         table.row(cells(host));
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn cells(host: &ClusterHost) -> [String; 8] {

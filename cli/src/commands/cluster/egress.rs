@@ -1,21 +1,14 @@
 //! `flynn cluster egress`: the private networks that drains, alerts and metrics may be sent to.
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
 use crate::error::requests::drain_failed;
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Allow a private network for all apps
     ///
     /// Drains, alerts, metrics, identity providers and name servers may then use its addresses.

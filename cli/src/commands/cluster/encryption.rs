@@ -5,24 +5,17 @@ use std::time::Duration;
 use controller_api::{EncryptionState, EncryptionStatus};
 use kit_http::ClientError;
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Encrypt the secrets in the controller's database
     Enable(Wait),
     /// Decrypt them, as a rollback of the controller to an earlier version requires
@@ -32,7 +25,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Wait {
+pub(super) struct Wait {
     /// Do not wait until the stored secrets are converted
     #[arg(short, long)]
     detach: bool,
@@ -84,5 +77,5 @@ fn show(status: &EncryptionStatus, context: &mut Context<'_>) -> Result<()> {
              run `flynn cluster encryption enable` when the update has finished",
         )?;
     }
-    status.warnings.iter().try_for_each(|warning| context.stderr(format!("warning: {warning}")))
+    context.warn(&status.warnings)
 }

@@ -1,21 +1,14 @@
 //! `flynn cluster hold`: shows or releases the hold of a restored copy.
 
+use crate::arguments::options::Listing;
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Start the apps, schedules, alerts and everything else. This cannot be undone
     ///
     /// Shut down the original cluster first: both would act with the same secrets.

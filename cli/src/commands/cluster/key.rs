@@ -7,23 +7,16 @@ use kit_terminal::Table;
 use sha2::{Digest as _, Sha256};
 
 use crate::account::{explain, parse_lifetime};
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Print a new cluster key and retire the former one
     ///
     /// If ~/.flynnrc has the former key, the new one replaces it.
@@ -95,7 +88,7 @@ fn show(status: &ClusterKeyStatus, cluster: &Cluster, context: &mut Context<'_>)
         cells.extend(has_key(cluster, key).then(|| "(this client)".to_owned()));
         table.row(cells);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// Replaces a former key in the config file. A login stays.

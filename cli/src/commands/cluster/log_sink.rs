@@ -4,24 +4,17 @@ use controller_api::Sink;
 use kit_terminal::Table;
 use serde_json::{Value, json};
 
+use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::requests::drain_failed;
 use crate::error::{Error, Result};
 
 const FORMATS: [&str; 3] = ["rfc6587", "newline", "prefixed_newline"];
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Add a sink
     Add(Add),
     /// Remove a sink
@@ -32,7 +25,7 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct Add {
+pub(super) struct Add {
     /// Send the IDs of apps instead of their names
     #[arg(long)]
     use_ids: bool,
@@ -63,7 +56,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             for Sink { id, kind, config, .. } in sinks {
                 table.row([id, kind, config.unwrap_or_default().to_string()]);
             }
-            context.print(&table.render())
+            context.table(&table)
         }
         Some(Action::Add(add)) => {
             let sink = Sink { config: Some(config(&add)?), kind: add.kind, ..Sink::default() };

@@ -20,7 +20,6 @@ const ROUTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
     /// PEM certificate chain for `*.<domain>`; by default, one is generated
@@ -30,7 +29,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<String>,
     /// PEM certificate of its CA, which git will trust [default: the chain]
-    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    #[arg(long = "ca-file", value_name = "FILE", requires = "tls_cert")]
     ca_cert: Option<String>,
     /// The new domain; its subdomains must resolve to the cluster
     domain: String,

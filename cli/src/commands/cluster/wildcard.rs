@@ -9,6 +9,7 @@ use controller_api::{
 use kit_http::ClientError;
 use kit_terminal::Table;
 
+use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -17,18 +18,10 @@ use crate::error::{Error, Result};
 const TIMEOUT: Duration = Duration::from_secs(330);
 const INTERVAL: Duration = Duration::from_secs(1);
 
-#[derive(Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(super) struct Args {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(super) type Args = Listing<Action>;
 
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Use a name server that accepts dynamic updates, such as BIND or Knot
     Rfc2136 {
         /// The zone's primary name server
@@ -45,6 +38,7 @@ enum Action {
         token_file: String,
     },
     /// Delete the credentials. Routes keep the wildcard certificate until they have their own
+    #[command(name = "remove", alias = "off")]
     Off,
 }
 
@@ -64,7 +58,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             if args.json {
                 return context.json(&status);
             }
-            return context.print(&describe(&status).render());
+            return context.table(&describe(&status));
         }
     };
     let credentials = context.read_text(&file)?;
@@ -72,7 +66,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let status = controller.set_dns_provider(&settings).await.map_err(failed)?;
     context.stderr("The credentials work and are saved. Waiting for the certificate…")?;
     let status = wait(&controller, status).await?;
-    context.print(&describe(&status).render())?;
+    context.table(&describe(&status))?;
     if status.certificates.iter().any(|it| it.expires_at.is_none() || it.problem.is_some()) {
         return Err(Error::msg("the wildcard certificate has not been issued yet")
             .hint("the cluster keeps trying: `flynn cluster wildcard` shows the status"));

@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use controller_api::{ComposeServiceKind, MAX_COMPOSE_REQUEST};
 
 use crate::archive::{self, Parts, Project, export, volumes};
-
-use crate::compose::{self, found};
+use crate::compose::found;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -16,7 +15,6 @@ pub(super) struct Args {
     /// Output file (default: standard output)
     #[arg(short, long, value_name = "file")]
     output: Option<PathBuf>,
-    /// Do not show progress
     #[arg(short, long)]
     quiet: bool,
     /// Exclude the files of the project's volumes
@@ -32,7 +30,7 @@ pub(super) async fn run(name: &str, args: Args, context: &mut Context<'_>) -> Re
             .hint(format!("wait for it with `flynn compose -p {name} wait`")));
     }
     let definition = controller.compose_definition(name).await;
-    let definition = definition.map_err(compose::too_old_to("export projects"))?;
+    let definition = definition.map_err(|error| Error::requiring("exporting projects", error))?;
     if definition.data.to_string().len() > MAX_COMPOSE_REQUEST {
         context.stderr(
             "warning: the project's variables and files exceed the limit of an import: put large files into images",

@@ -105,7 +105,7 @@ pub(super) async fn run(change: Change, args: RunArgs, context: &mut Context<'_>
         None => vec!["--process=web".to_owned(), "--".to_owned()],
     };
     let options = args.user.iter().map(|user| format!("--user={user}"));
-    words.splice(0..0, options.chain(args.detach.then(|| "--detached".to_owned())));
+    words.splice(0..0, options.chain(args.detach.then(|| "--detach".to_owned())));
     words.extend_from_slice(command);
     let mut job: run::Args = parse(words)?;
     for variable in &args.env {

@@ -3,7 +3,7 @@
 use controller_api::DeletedComposeProject;
 use kit_terminal::Table;
 
-use crate::compose::{apply, failed, too_old_to};
+use crate::compose::{apply, failed};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -17,7 +17,10 @@ pub(super) struct Args {
 }
 
 async fn deleted(controller: &Controller) -> Result<Vec<DeletedComposeProject>> {
-    controller.deleted_compose_projects().await.map_err(too_old_to("restore deleted projects"))
+    controller
+        .deleted_compose_projects()
+        .await
+        .map_err(|error| Error::requiring("restoring deleted projects", error))
 }
 
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -36,7 +39,7 @@ pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             id.to_string(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// `current` finds the project's name, which an ID makes unnecessary.

@@ -2,7 +2,7 @@
 
 use controller_api::{ComposeSource, SourceDifference};
 
-use crate::compose::{found, too_old_to};
+use crate::compose::found;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -35,7 +35,10 @@ async fn fetch(
     name: &str,
     revision: Option<u32>,
 ) -> Result<ComposeSource> {
-    controller.compose_source(name, revision).await.map_err(too_old_to("show a project's source"))
+    controller
+        .compose_source(name, revision)
+        .await
+        .map_err(|error| Error::requiring("showing a project's source", error))
 }
 
 pub(super) async fn show(name: &str, args: &SourceArgs, context: &mut Context<'_>) -> Result<()> {

@@ -14,7 +14,6 @@ use crate::render::ago;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct JsonArg {
-    /// Print JSON
     #[arg(long)]
     pub(super) json: bool,
 }
@@ -42,7 +41,7 @@ pub(super) async fn projects(args: &JsonArg, context: &mut Context<'_>) -> Resul
             operation.unwrap_or_default(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 pub(super) async fn services(name: &str, args: &JsonArg, context: &mut Context<'_>) -> Result<()> {
@@ -57,7 +56,7 @@ pub(super) async fn services(name: &str, args: &JsonArg, context: &mut Context<'
         let jobs = if is_counted { format!("{}/{}", jobs.up, jobs.desired) } else { "-".into() };
         table.row([name, app, image, &state(service), &jobs, &urls.join(" ")]);
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     for service in &project.services {
         for problem in &service.problems {
             context.stderr(format!("warning: {}: {}", service.name, problem.cause))?;
@@ -94,7 +93,7 @@ pub(super) async fn history(name: &str, args: &JsonArg, context: &mut Context<'_
             &revision.description,
         ]);
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     note_operation(&project, context)
 }
 

@@ -29,7 +29,7 @@ pub(super) fn schedules(schedules: &[Schedule], context: &mut Context<'_>) -> Re
             settings.command.clone(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 pub(super) fn runs(runs: &[Run], context: &mut Context<'_>) -> Result<()> {
@@ -55,5 +55,5 @@ pub(super) fn runs(runs: &[Run], context: &mut Context<'_>) -> Result<()> {
             run.error.as_deref().unwrap_or_default().replace(char::is_control, " "),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The team [default: the current app's team]
-    #[arg(long, global = true, value_name = "team")]
+    #[arg(long, alias = "t", global = true, value_name = "team")]
     team: Option<String>,
     /// Print JSON, with the values that can be read
     #[arg(long)]
@@ -56,15 +56,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return Err(Error::msg("--json applies only to the list of variables"));
     }
     let controller = context.controller()?;
-    let team = match args.team {
-        Some(team) => team,
-        None => {
-            let no_app =
-                |_| Error::msg("no team was given").hint("use --team, or -a with one of its apps");
-            let (_, app) = context.controller_and_app().map_err(no_app)?;
-            controller.app(&app).await?.team_name().to_owned()
-        }
-    };
+    let team = context.team(args.team).await?;
     let failed = |error: ClientError| match Error::from(error) {
         error if error.is_missing() => Error::msg(format!(
             "cannot find the shared variables of team {team:?}"

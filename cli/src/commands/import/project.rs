@@ -53,7 +53,7 @@ pub(super) async fn run(
     let team = app::checked_team(&controller, args.team.clone()).await?;
     let request = ComposeImport { team, definition: project.definition };
     let created = controller.import_compose(&name, &request).await;
-    created.map_err(compose::too_old_to("import projects"))?;
+    created.map_err(|error| Error::requiring("importing projects", error))?;
     let filled = fill(&controller, (&name, request.definition), services, &args, context).await;
     if filled.is_err() {
         context.stderr(format!(

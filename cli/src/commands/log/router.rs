@@ -1,16 +1,14 @@
 //! `flynn log router`: shows and switches an app's router lines.
 
-use super::supported;
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::confirmed;
+use crate::error::requests::{confirmed, supported};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// Turn them on or off for all HTTP routes of the app
     #[arg(value_parser = ["on", "off"], value_name = "state")]
     state: Option<String>,
-    /// Print JSON
     #[arg(long, conflicts_with = "state")]
     json: bool,
 }

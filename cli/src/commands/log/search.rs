@@ -4,9 +4,10 @@ use chrono::{SecondsFormat, Utc};
 use controller_api::{LogLine, LogSearchEvent};
 use kit_http::SseError;
 
-use super::{Args, LogStream, supported};
+use super::{Args, LogStream};
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::error::requests::supported;
 use crate::error::{Error, Result};
 use crate::logs::Message;
 
@@ -55,7 +56,9 @@ impl LogStream {
         let mut events = supported(controller, app, "log searches", response).await?;
         let cause = loop {
             match events.next_json().await {
-                Some(Ok(LogSearchEvent::Message(line))) => self.print(&line.into(), context)?,
+                Some(Ok(LogSearchEvent::Message(line))) => {
+                    self.print((controller, app), &line.into(), context).await?
+                }
                 Some(Ok(LogSearchEvent::Warning(text))) => {
                     context.stderr(format!("warning: {text}"))?
                 }

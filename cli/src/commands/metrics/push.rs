@@ -13,7 +13,6 @@ use crate::render::{ago, parse_seconds};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -34,7 +33,7 @@ struct Set {
     #[arg(long = "header", short = 'H', value_name = "header")]
     headers: Vec<String>,
     /// Verify the receiver with the CA certificate in this PEM file
-    #[arg(long, value_name = "file")]
+    #[arg(long = "ca-file", value_name = "file")]
     ca: Option<String>,
     /// Send counters as totals instead of deltas
     #[arg(long)]
@@ -69,7 +68,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     match push {
         _ if args.json => context.json(&push),
-        Some(push) => context.print(&describe(&push).render()),
+        Some(push) => context.table(&describe(&push)),
         None => {
             context.stderr("Metrics are not pushed. Use `flynn metrics push set URL` to start.")
         }

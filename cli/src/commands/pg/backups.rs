@@ -36,7 +36,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -66,7 +65,6 @@ enum Action {
     Disable,
     /// Attach a new database with the app's data at the given time
     Restore {
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
         /// An age such as 20m or "2 hours ago", or "2026-03-01 14:30" (UTC)

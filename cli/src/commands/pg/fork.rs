@@ -87,8 +87,6 @@ pub(super) async fn dump_backup(
         tokio::time::sleep(POLL_INTERVAL).await;
         restore = controller.database_restore(PROVIDER, &restore.id).await?;
     }
-    for warning in &restore.warnings {
-        context.stderr(format!("warning: {warning}"))?;
-    }
+    context.warn(&restore.warnings)?;
     restore.error.map_or(Ok(restore.id), |error| Err(Error::msg(error)))
 }

@@ -23,7 +23,6 @@ pub(super) struct Args {
     /// The memory limit of each server, such as 2GB. Data can use 45% of it
     #[arg(long, value_name = "size", value_parser = parse_size)]
     memory: Option<u64>,
-    /// Print JSON
     #[arg(long)]
     json: bool,
 }

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::deploy::{self, release_id};
 use crate::error::Result;
 use crate::lossless::Lossless;
-use crate::render::ago;
+use crate::render::{self, ago};
 
 /// Length of an abbreviated commit hash.
 const SHORT_HASH: usize = 10;
@@ -35,7 +35,7 @@ pub(super) async fn list(quiet: bool, context: &mut Context<'_>) -> Result<()> {
     let current = deploy::current(&controller, &app).await?.and_then(|release| release.id);
     let deployments = optional(controller.deployments(&app).await)?;
     let history = History { releases, current, deployments: deployments.unwrap_or_default() };
-    context.print(&history.table().render())
+    context.table(&history.table(context.is_terminal()))
 }
 
 #[derive(Debug)]
@@ -47,22 +47,25 @@ pub struct History {
 
 impl History {
     /// Scripts count columns, so the optional ones appear only if they are informative.
-    pub fn table(&self) -> Table {
+    pub fn table(&self, is_terminal: bool) -> Table {
         let has = |key: &str| self.releases.iter().any(|release| release.meta.contains_key(key));
         let has_commits = has("git.commit");
         let has_authors = self.releases.iter().any(|release| !author(release).is_empty());
         let has_numbers = self.releases.iter().any(|release| release.number != 0);
         let has_status = self.releases.len() > 1 || has_commits;
-        let shown = [true, true, has_status, has_commits, has_authors, has_numbers, has_numbers];
-        let mut table = Table::new();
-        let mut row = |cells: [String; 7]| {
-            let cells = cells.into_iter().zip(shown);
-            table.row(cells.filter_map(|(cell, shown)| shown.then_some(cell)));
-        };
-        row(["ID", "Created", "Status", "Commit", "Author", "Number", "Description"]
-            .map(str::to_owned));
+        let by_number = is_terminal && has_numbers;
+        let columns = [
+            ("Release", by_number),
+            ("ID", !by_number),
+            ("Created", true),
+            ("Status", has_status),
+            ("Commit", has_commits),
+            ("Author", has_authors),
+            ("Number", has_numbers && !by_number),
+            ("Description", has_numbers),
+        ];
         let (failed, now) = (self.failed(), chrono::Utc::now());
-        for release in &self.releases {
+        let rows = self.releases.iter().map(|release| {
             let status = match &release.id {
                 id if *id == self.current => "current",
                 Some(id) if failed.contains(id) => "failed",
@@ -71,7 +74,8 @@ impl History {
             let meta = |key: &str| release.meta.get(key).cloned().unwrap_or_default();
             let commit = meta("git.commit").chars().take(SHORT_HASH).collect();
             let created = ago(release.created_at.map(|at| at.0), now);
-            row([
+            [
+                release.label(),
                 release_id(release),
                 created,
                 status.to_owned(),
@@ -79,9 +83,9 @@ impl History {
                 author(release),
                 release.label(),
                 release.description.clone(),
-            ]);
-        }
-        table
+            ]
+        });
+        render::table(columns, rows)
     }
 
     /// Releases whose deployments all failed.

@@ -1,4 +1,4 @@
-//! `flynn release delete`.
+//! `flynn release remove`.
 
 use std::time::Duration;
 

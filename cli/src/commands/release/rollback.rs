@@ -14,7 +14,6 @@ pub(super) struct Args {
     /// Skip the preview and the confirmation prompt
     #[arg(short, long)]
     yes: bool,
-    /// Only show what would change
     #[arg(long)]
     dry_run: bool,
     /// Show the values of variables in the preview
@@ -40,7 +39,8 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return Err(Error::msg(format!("cannot roll back to {}: it has no build", target.label()))
             .hint("`flynn release` lists the app's releases"));
     }
-    let (to, from) = (release_id(&target), release_id(&current));
+    let to = release_id(&target);
+    let (name, from) = (context.release_name(&target), context.release_name(&current));
     if dry_run {
         let preview = controller.preview_rollback(&app, &to).await.map_err(request_failed)?;
         if reveal && preview.token.is_empty() {
@@ -53,15 +53,15 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if let Some(preview) = &preview {
         render(preview, reveal).lines().try_for_each(|line| context.stderr(line))?;
     }
-    let mut question = format!("Are you sure you want to rollback to release {to:?}?");
+    let mut question = format!("Are you sure you want to rollback to release {name:?}?");
     if target.number != 0 {
         question = format!("{}  {}\n{question}", target.label(), target.description);
     }
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
-    context.stderr(format!("Rolling back to release {to} from {from}."))?;
-    if target.number != 0 {
+    context.stderr(format!("Rolling back to release {name} from {from}."))?;
+    if target.number != 0 && !context.is_terminal() {
         context.stderr(format!("Deploying {} in place of {}.", target.label(), current.label()))?;
     }
     if let Some(id) = &target.id {
@@ -75,7 +75,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             notices.iter().try_for_each(|notice| context.stderr(notice))?;
         }
     }
-    context.stderr(format!("Successfully rolled back to release {to}."))
+    context.stderr(format!("Successfully rolled back to release {name}."))
 }
 
 async fn deploy_previewed(

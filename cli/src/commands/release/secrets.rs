@@ -34,7 +34,7 @@ pub(super) async fn hide(
         }
         None => false,
     };
-    if values.is_empty() || !are_removed && (reveal || !context.environment.prints_to_terminal) {
+    if values.is_empty() || !are_removed && (reveal || !context.is_terminal()) {
         return Ok(());
     }
     values.into_iter().for_each(|value| MASK.clone_into(value));

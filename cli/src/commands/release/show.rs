@@ -43,7 +43,7 @@ pub(super) async fn run(
         return context.stdout(text);
     }
     let table = table(&controller, &release.value).await?;
-    context.print(&table.render())
+    context.table(&table)
 }
 
 async fn table(controller: &Controller, release: &Release) -> Result<Table> {

@@ -81,7 +81,7 @@ fn print(entries: Vec<Entry>, has_variables: bool, context: &mut Context<'_>) ->
         ]);
         table.row(row.iter().map(|cell| if cell.is_empty() { "-" } else { cell }));
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     problems.iter().try_for_each(|problem| context.stderr(problem))
 }
 

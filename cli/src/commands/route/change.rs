@@ -11,7 +11,7 @@ use crate::lossless::Lossless;
 /// Arguments of `route add`. Without a type, the route is an HTTP route.
 #[derive(Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true, subcommand_negates_reqs = true)]
-pub(super) struct Add {
+pub(crate) struct Add {
     #[command(subcommand)]
     typed: Option<NewRoute>,
     #[command(flatten)]
@@ -91,7 +91,7 @@ enum NewRoute {
 
 /// Arguments of `route update`.
 #[derive(Debug, clap::Args)]
-pub(super) struct Update {
+pub(crate) struct Update {
     /// DOMAIN, DOMAIN/PATH, or an ID as listed by `flynn route`
     route: String,
     /// Service to route to

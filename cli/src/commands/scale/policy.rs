@@ -37,7 +37,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "percent", value_parser = parse_percent)]
     target_cpu: Option<Setting>,
     /// Turn autoscaling off, and keep the current number of jobs
-    #[arg(long, conflicts_with_all = ["min", "max", "target_requests", "target_cpu"])]
+    #[arg(long, alias = "d", conflicts_with_all = ["min", "max", "target_requests", "target_cpu"])]
     disable_autoscale: bool,
 }
 
@@ -128,7 +128,7 @@ pub(super) async fn change(
         Some(autoscale) => format!("{name} autoscales: {autoscale}."),
         None => format!("{name} does not autoscale."),
     })?;
-    print_warnings(&changed, context)
+    context.warn(&changed.warnings)
 }
 
 pub(super) async fn status(json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -153,7 +153,7 @@ pub(super) async fn status(json: bool, context: &mut Context<'_>) -> Result<()> 
             policy.autoscale.map_or_else(off, |autoscale| autoscale.to_string()),
         ]);
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     if !scaling.decisions.is_empty() {
         let (mut table, now) = (Table::with_header(&["TIME", "DECISION"]), chrono::Utc::now());
         for decision in scaling.decisions.iter().take(DECISIONS) {
@@ -161,11 +161,7 @@ pub(super) async fn status(json: bool, context: &mut Context<'_>) -> Result<()> 
         }
         context.print(&format!("\n{}", table.render()))?;
     }
-    scaling.processes.iter().try_for_each(|process| print_warnings(process, context))
-}
-
-fn print_warnings(process: &ProcessScaling, context: &mut Context<'_>) -> Result<()> {
-    process.warnings.iter().try_for_each(|warning| context.stderr(format!("warning: {warning}")))
+    scaling.processes.iter().try_for_each(|process| context.warn(&process.warnings))
 }
 
 /// Warns that autoscaling will replace counts that were set manually.

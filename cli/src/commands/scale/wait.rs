@@ -11,7 +11,6 @@ use super::progress::Progress;
 use crate::connection::{Controller, Events, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::job::shown_id;
 
 /// How long to wait without progress, unless a job is starting or stopping.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -112,10 +111,10 @@ fn warn_about_exits(progress: &Progress, context: &mut Context<'_>) -> Result<()
 fn print_job(event: &Event, progress: &mut Progress, context: &mut Context<'_>) -> Result<()> {
     let Ok(job) = event.data_as::<Job>() else { return Ok(()) };
     let Some(job) = progress.record(job).cloned() else { return Ok(()) };
-    let time = chrono::Local::now().format("%H:%M:%S%.3f");
+    let time = chrono::Local::now().format(if context.is_terminal() { "%T" } else { "%T%.3f" });
     let state = job.state.map(|state| state.to_string()).unwrap_or_default();
     let exit = progress.unexpected_exit(&job).map(|how| format!(" ({how})")).unwrap_or_default();
-    context.stdout(format!("{time} ==> {} {} {state}{exit}", job.process_type, shown_id(&job)))
+    context.stdout(format!("{time} ==> {} {state}{exit}", context.job_name(&job)))
 }
 
 fn is_complete(event: &Event, request: &ScaleRequest, progress: &Progress) -> Result<bool> {

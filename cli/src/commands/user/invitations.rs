@@ -8,8 +8,17 @@ use crate::connection::{Controller, works_without_pin};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Action {
+    /// Revoke a pending invitation or password reset
+    Remove {
+        /// Email address, or the ID that the list shows
+        invitation: String,
+    },
+}
+
 #[derive(Debug, clap::Args)]
-pub(super) struct Invite {
+pub(crate) struct Invite {
     /// Email address, which becomes the user's name. Flynn sends no email
     email: String,
     /// The team on which the user gets the role
@@ -21,6 +30,8 @@ pub(super) struct Invite {
     /// How long the link is valid, for example 12h (default: 7d)
     #[arg(long, value_name = "lifetime", value_parser = account::parse_lifetime)]
     expires: Option<u64>,
+    #[arg(long)]
+    json: bool,
 }
 
 pub(super) async fn invite(
@@ -28,25 +39,30 @@ pub(super) async fn invite(
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let Invite { email, team, role, expires } = args;
+    let Invite { email, team, role, expires, json } = args;
     let app = account::scope_app(team.as_deref(), context)?;
     if role != Role::ClusterAdmin && team.is_none() && app.is_none() {
         return Err(Error::msg(format!("the role {role} requires a team or an app"))
             .hint("add --team TEAM or --app APP"));
     }
     let new = NewInvitation { email, team, app, role, expires_in: expires };
-    print_link(&controller.create_invitation(&new).await?, context).await
+    print_link(&controller.create_invitation(&new).await?, json, context).await
 }
 
 pub(super) async fn reset(
     email: &str,
+    json: bool,
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    print_link(&controller.reset_user(email).await?, context).await
+    print_link(&controller.reset_user(email).await?, json, context).await
 }
 
-async fn print_link(issued: &IssuedInvitation, context: &mut Context<'_>) -> Result<()> {
+async fn print_link(
+    issued: &IssuedInvitation,
+    json: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let Invitation { email, expires_at, .. } = &issued.invitation;
     context.stderr(format!(
         "Send this link to {email} ({}). It works once, until {}, in a browser or with: flynn login 'LINK'",
@@ -57,7 +73,11 @@ async fn print_link(issued: &IssuedInvitation, context: &mut Context<'_>) -> Res
     if !cluster.tls_pin.is_empty() && works_without_pin(&cluster).await {
         cluster.tls_pin.clear();
     }
-    context.stdout(link::format(&cluster, issued))
+    let link = link::format(&cluster, issued);
+    if json {
+        return context.json(&serde_json::json!({"invitation": issued.invitation, "link": link}));
+    }
+    context.stdout(link)
 }
 
 pub(super) fn purpose(invitation: &Invitation) -> String {
@@ -80,7 +100,7 @@ pub(super) async fn list(
         let Invitation { id, email, invited_by, expires_at, .. } = invitation;
         table.row([id, email, purpose, invited_by, time(expires_at)]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 pub(super) async fn revoke(

@@ -10,7 +10,7 @@ use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Subcommand)]
-pub(super) enum Totp {
+pub(crate) enum Totp {
     /// Require a one-time code at each login
     ///
     /// Prints a secret for your authenticator app, then reads its first code, with --password-stdin from the next line.

@@ -19,7 +19,7 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
     let size = size.map(parse_size).transpose()?.unwrap_or_default();
     let (controller, app) = context.controller_and_app()?;
     let data = in_use(&name, existing(&controller, &app).await?);
-    let release = change(&controller, &app, &name, &adding(&name, size), context).await?;
+    let (id, release) = change(&controller, &app, &name, &adding(&name, size), context).await?;
     context.stderr(format!("Created release {release} with the volume {name}."))?;
     if let Some(found) = data.first() {
         let limit =
@@ -28,7 +28,7 @@ pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_
             "The volume still has its previous files; its size limit is {limit}."
         ))?;
     }
-    let formation = optional(controller.formation(&app, &release).await)?;
+    let formation = optional(controller.formation(&app, &id).await)?;
     let counts = formation.and_then(|formation| formation.processes).unwrap_or_default();
     let Name { process_type, path } = &name;
     match counts.get(process_type).copied().unwrap_or(0) {
@@ -61,7 +61,7 @@ pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) ->
     if in_use(&name, existing(&controller, &app).await?).is_empty() {
         // No job has created the volume yet, so its size exists only in the release.
         let resize = VolumesChange { resize: [(path.clone(), size)].into(), ..Default::default() };
-        let release = change(&controller, &app, &name, &resize, context).await?;
+        let (_, release) = change(&controller, &app, &name, &resize, context).await?;
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_volumes(&app, process_type, path, size.unsigned_abs()).await;
@@ -78,16 +78,17 @@ fn adding(name: &Name, size: i64) -> VolumesChange {
     VolumesChange { add: [(name.path.clone(), size)].into(), ..VolumesChange::default() }
 }
 
-/// Deploys a change of the volumes of the process type in `name`.
+/// Deploys a change of the volumes of the process type in `name`. Returns the release, and its name for messages.
 pub(super) async fn change(
     controller: &Controller,
     app: &str,
     name: &Name,
     volumes: &VolumesChange,
     context: &mut Context<'_>,
-) -> Result<ReleaseId> {
+) -> Result<(ReleaseId, String)> {
     let send = || controller.change_volumes(app, &name.process_type, volumes);
-    deploy::request(controller, app, context, send).await.map_err(Error::plain)
+    let id = deploy::request(controller, app, context, send).await.map_err(Error::plain)?;
+    Ok((id.clone(), deploy::name(controller, &id, context).await))
 }
 
 pub(super) fn unknown(app: &str, name: impl std::fmt::Display) -> Error {
@@ -107,7 +108,7 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
     let current = deploy::current(&controller, &app).await?.unwrap_or_default();
     let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
     if let Some(request) = name.request_in(&current).filter(|request| request.is_shared()) {
-        let without = change(&controller, &app, &name, &remove, context).await?;
+        let (_, without) = change(&controller, &app, &name, &remove, context).await?;
         let (owner, volume) =
             (if request.app.is_empty() { &app } else { &request.app }, &request.name);
         return context.stderr(format!(
@@ -134,7 +135,7 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
     }
     // Deploy first: if that fails, the app keeps running with its files.
     if is_in_release {
-        let without = change(&controller, &app, &name, &remove, context).await?;
+        let (_, without) = change(&controller, &app, &name, &remove, context).await?;
         context.stderr(format!("Created release {without} without the volume {name}."))?;
     }
     let removed = controller.remove_volumes(&app, &name.process_type, &name.path).await?;
@@ -182,7 +183,7 @@ pub(super) async fn restore(
             "The files were restored, but {app} does not use them yet. To try again: flynn -a {app} volume add {name}"
         ))?;
     }
-    context.stderr(format!("Restored the volume {name} and created release {}.", release?))
+    context.stderr(format!("Restored the volume {name} and created release {}.", release?.1))
 }
 
 /// The output matches the original client's, because scripts parse it.

@@ -44,7 +44,7 @@ pub(super) async fn current(json: bool, context: &mut Context<'_>) -> Result<()>
     for (volume, name) in rows {
         table.row(row(&volume, &jobs).into_iter().chain(has_names.then_some(name)));
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     match unused {
         Some(name) => context.stderr(format!(
             "The current release does not use {name}. To use it again: flynn -a {app} volume add {name}"
@@ -150,7 +150,7 @@ pub(super) async fn removed(json: bool, context: &mut Context<'_>) -> Result<()>
     }
     let mut table = Table::with_header(&REMOVED_COLUMNS);
     volumes.iter().for_each(|volume| table.row(removed_row(volume)));
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// The volumes of deleted apps whose data still exists.
@@ -166,7 +166,7 @@ pub(super) async fn orphaned(json: bool, context: &mut Context<'_>) -> Result<()
         let id = volume.id.as_ref().map(ToString::to_string).unwrap_or_default();
         table.row([app_name, id].into_iter().chain(removed_row(&volume)));
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn removed_row(volume: &Volume) -> [String; 5] {

@@ -17,7 +17,7 @@ const MAX_FAILURES: u32 = 240;
 const PROGRESS_POLLS: u32 = 20;
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(crate) struct Args {
     /// Target host (default: the suitable host with the most free disk space)
     #[arg(long, value_name = "HOST")]
     to: Option<String>,
@@ -25,7 +25,7 @@ pub(super) struct Args {
     #[arg(long, conflicts_with = "to")]
     cancel: bool,
     /// Do not wait until the move has finished
-    #[arg(long)]
+    #[arg(short = 'd', long = "detach", alias = "no-wait")]
     no_wait: bool,
     /// The volume as TYPE:PATH, such as web:/data, the name of a shared volume, or a volume ID
     volume: String,
@@ -149,5 +149,5 @@ pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             ]);
         }
     }
-    context.print(&table.render())
+    context.table(&table)
 }

@@ -18,7 +18,7 @@ pub(super) async fn add(at: &str, wanted: SharedVolume, context: &mut Context<'_
     let before = existing(&controller, &app).await?;
     let (name, is_own) = (wanted.name.clone(), wanted.app.is_empty());
     let share = VolumesChange { share: [(at.path.clone(), wanted)].into(), ..Default::default() };
-    let release = change(&controller, &app, &at, &share, context).await.map_err(|error| {
+    let (_, release) = change(&controller, &app, &at, &share, context).await.map_err(|error| {
         if error.description().contains("unknown field `share`") {
             Error::unsupported("shared volumes")
         } else {
@@ -53,7 +53,7 @@ pub(super) async fn resize(name: &str, size: i64, context: &mut Context<'_>) -> 
         let at = VolumeName { process_type: process_type.to_owned(), path: request.path.clone() };
         let resize =
             VolumesChange { resize: [(at.path.clone(), size)].into(), ..Default::default() };
-        let release = change(&controller, &app, &at, &resize, context).await?;
+        let (_, release) = change(&controller, &app, &at, &resize, context).await?;
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_shared_volume(&app, name, size.unsigned_abs()).await;

@@ -35,5 +35,5 @@ fn table_shows_status_commit_and_author() {
          {}                                \n",
         IDS[2], IDS[1], IDS[0]
     );
-    assert_eq!(history.table().render(), want);
+    assert_eq!(history.table(false).render(), want);
 }

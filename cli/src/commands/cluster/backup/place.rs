@@ -55,7 +55,7 @@ impl Place {
         for (name, size) in backups {
             table.row([name.file_name(), format_size(i64::try_from(size).unwrap_or(i64::MAX))]);
         }
-        context.print(&table.render())
+        context.table(&table)
     }
 }
 

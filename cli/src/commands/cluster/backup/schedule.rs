@@ -39,7 +39,6 @@ pub(super) struct Args {
     /// Do not test a backup every week, and keep no key that decrypts the backups
     #[arg(long, requires = "to")]
     no_drill: bool,
-    /// Print JSON
     #[arg(long)]
     json: bool,
     #[command(subcommand)]
@@ -53,6 +52,7 @@ enum Action {
     /// Load the newest backup into scratch databases now, and wait for the result
     Drill(Wait),
     /// Remove the schedule and its credentials. The stored backups stay
+    #[command(name = "remove", alias = "off")]
     Off,
 }
 
@@ -60,7 +60,7 @@ enum Action {
 struct Wait {
     /// Print the run's ID, and do not wait
     #[arg(short, long)]
-    detached: bool,
+    detach: bool,
 }
 
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -96,7 +96,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
     };
     let run = run.map_err(failed)?;
-    if wait.detached {
+    if wait.detach {
         return context.stdout(short_id(&run.id));
     }
     wait_for(&controller, BackupSchedule::APP, &run, context).await
@@ -117,7 +117,7 @@ fn check_omissions(current: &BackupSettings, args: &Args) -> Result<()> {
             "the current schedule encrypts its backups, and this one would not",
         )
         .hint(format!(
-            "pass --encrypt-to {keys}, or run `flynn cluster backup schedule off` first"
+            "pass --encrypt-to {keys}, or run `flynn cluster backup schedule remove` first"
         )));
     }
     Ok(())
@@ -168,7 +168,7 @@ fn show(schedule: &BackupSchedule, json: bool, context: &mut Context<'_>) -> Res
     for (label, value) in rows.into_iter().chain(active) {
         table.row([label.to_owned(), value]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 fn describe(run: &Run) -> String {

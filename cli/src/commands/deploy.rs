@@ -52,7 +52,7 @@ pub(crate) struct Args {
     #[arg(long = "database", value_name = "PROVIDER", conflicts_with = "image")]
     databases: Vec<String>,
     /// Print the build's number instead of following its output
-    #[arg(long, conflicts_with = "image")]
+    #[arg(short, long, conflicts_with = "image")]
     detach: bool,
     /// Port on which the image's server listens; saved as the app's PORT. By default, a port that the
     /// image exposes
@@ -73,6 +73,9 @@ pub(crate) struct Args {
     /// cluster's hosts
     #[arg(long)]
     platform: Option<String>,
+    /// Print the build, or the release of --image, as JSON. Other output goes to stderr
+    #[arg(long)]
+    json: bool,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -121,7 +124,7 @@ async fn queue_build(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let queued = queued.map_err(build::failed)?;
     let queued = queued.ok_or_else(|| Error::msg("the controller returned no build"))?;
-    follow_queued(&controller, &queued, args.detach, context).await
+    follow_queued(&controller, &queued, args.detach, args.json, context).await
 }
 
 fn read_archive(file: &str, context: &Context<'_>) -> Result<Vec<u8>> {
@@ -179,8 +182,13 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
         context.stderr(note)?;
     }
     kept::finish_build(&controller, &name, &started, context).await?;
-    let id = started.release.id.map(|id| id.to_string()).unwrap_or_default();
-    context.stderr(format!("Created release {id} with {digest}."))?;
+    let release = &started.release;
+    context.stderr(format!("Created release {} with {digest}.", context.release_name(release)))?;
+    if args.json {
+        context.json(
+            &serde_json::json!({"release": release.id, "number": release.number, "digest": digest}),
+        )?;
+    }
     started.volumes_note.map_or(Ok(()), |text| context.stderr(text))
 }
 
