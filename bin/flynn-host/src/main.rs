@@ -10,7 +10,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use host::commands::{LOCAL_URL, Permanent, daemon, disk, teardown};
 use installer::{admin_cli, init, install, join, start, update, watch};
 use operator::{Target, stdout};
@@ -58,6 +58,11 @@ enum Command {
     Disk(disk::DiskArgs),
     /// Stop the daemon and its jobs, and remove its cgroups, network and mounts. Data is kept.
     Teardown(teardown::TeardownArgs),
+    /// Print the completion script for a shell.
+    Completion {
+        /// Shell that loads the script.
+        shell: clap_complete::Shell,
+    },
     /// Show the version.
     Version(VersionArgs),
 }
@@ -137,6 +142,7 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             start::stop(&args.data_dir).await?;
             teardown::run(args).await?;
         }
+        Command::Completion { shell } => stdout(&completion(shell)),
         Command::Version(args) => stdout(&format!("{}\n", version(args.release))),
     }
     Ok(ExitCode::SUCCESS)
@@ -153,6 +159,14 @@ async fn find_conflicts(
     // Only the default names and ports of this configuration are used.
     let config = host_network::Config::new(installer::DATA_DIR, std::net::Ipv4Addr::LOCALHOST);
     host_network::find_conflicts(&config, network, &ports).await
+}
+
+fn completion(shell: clap_complete::Shell) -> String {
+    let mut script = Vec::new();
+    // For a program whose name has a dash, the generated script for bash completes nothing after the first word.
+    let name = if shell == clap_complete::Shell::Bash { "flynn_host" } else { "flynn-host" };
+    clap_complete::generate(shell, &mut Cli::command(), name, &mut script);
+    String::from_utf8_lossy(&script).replace(name, "flynn-host")
 }
 
 fn version(release: bool) -> &'static str {

@@ -40,3 +40,16 @@ fn command_reference_is_current() {
 fn the_arguments_are_consistent() {
     crate::Cli::command().debug_assert();
 }
+
+#[test]
+fn the_completion_scripts_know_the_commands() {
+    use clap_complete::Shell;
+    let complete = "COMP_WORDS=(flynn-host volume cre) COMP_CWORD=2; _flynn-host flynn-host cre volume; echo $COMPREPLY";
+    let script = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&script, crate::completion(Shell::Bash) + complete).unwrap();
+    let done = std::process::Command::new("bash").arg(script.path()).output().unwrap();
+    assert_eq!(done.stdout, b"create\n", "{done:?}");
+    for shell in [Shell::Zsh, Shell::Fish] {
+        assert!(crate::completion(shell).contains("doctor"), "{shell}");
+    }
+}

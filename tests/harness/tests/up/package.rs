@@ -112,7 +112,9 @@ fn packages_are_complete_and_reproducible() {
         "usr/share/bash-completion/completions/flynn",
         "usr/share/bash-completion/completions/flynn-host",
         "usr/share/fish/vendor_completions.d/flynn.fish",
+        "usr/share/fish/vendor_completions.d/flynn-host.fish",
         "usr/share/zsh/vendor-completions/_flynn",
+        "usr/share/zsh/vendor-completions/_flynn-host",
         "usr/share/man/man1/flynn-host.1.gz",
     ] {
         assert!(root.join(file).exists(), "{file} is missing");
