@@ -18,6 +18,7 @@ fn mount(job: &mut Job, target: &str, writeable: bool) {
         gid: None,
         is_directory: false,
         is_copy: false,
+        was_mounted: false,
     });
 }
 
@@ -77,6 +78,7 @@ fn hide_directory(job: &mut Job) {
         gid: None,
         is_directory: true,
         is_copy: false,
+        was_mounted: false,
     });
     mount(job, "/etc/conf.d/sites/own", false);
 }

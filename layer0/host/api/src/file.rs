@@ -44,10 +44,13 @@ pub struct JobFile {
     /// A directory, which hides the image's. It is read-only and has only the files below it, unless a volume is at its path.
     #[serde(skip_serializing_if = "empty")]
     pub is_directory: bool,
-    /// The file is copied into the volume of such a directory instead of being mounted. It is replaced or deleted there only
-    /// while no job has changed it.
+    /// The file is copied into the volume of such a directory, or into a volume at its own path. It is replaced or deleted
+    /// there only while no job has changed it.
     #[serde(skip_serializing_if = "empty")]
     pub is_copy: bool,
+    /// Version 0.4.0 mounted this copy over the volume. What lay below it is renamed instead of being taken for a job's file.
+    #[serde(skip_serializing_if = "empty")]
+    pub was_mounted: bool,
 }
 
 /// Leaves out the content, which may be a secret.

@@ -352,7 +352,7 @@ async fn write_configuration_files(
             tokio::fs::write(&source, &file.content).await.map_err(failed)?;
         }
         let bind = BindMount { source, target: file.path.clone(), writeable: file.writable };
-        let host_api::JobFile { uid, gid, is_directory, is_copy, .. } = *file;
+        let host_api::JobFile { uid, gid, is_directory, is_copy, was_mounted, .. } = *file;
         mounts.push(FileMount {
             bind,
             mode: file.effective_mode(),
@@ -360,6 +360,7 @@ async fn write_configuration_files(
             gid,
             is_directory,
             is_copy,
+            was_mounted,
         });
     }
     Ok(mounts)

@@ -12,7 +12,6 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::InRoot;
 use super::volume::{is_absent, open_directory, path_of};
 use crate::protocol::{BindMount, FileMount, JobSpec};
 
@@ -46,6 +45,8 @@ pub(crate) struct Copies<'a> {
     files: BTreeMap<&'a Path, &'a FileMount>,
     /// Paths at which this job mounts something else. Another job may have copies there.
     covered: Vec<&'a Path>,
+    /// Whether the volume holds a single file. Running jobs have mounted that file itself, so it must not be renamed over.
+    is_single: bool,
 }
 
 /// The volume that a file is copied into. A file without one is mounted.
@@ -70,7 +71,7 @@ impl<'a> Copies<'a> {
     pub(crate) fn new(spec: &'a JobSpec, volume: &BindMount) -> Option<Self> {
         if let Some(file) = spec.files.iter().find(|file| holds(volume, file)) {
             let files = [(Path::new(SINGLE_FILE), file)].into();
-            return Some(Self { files, covered: Vec::new() });
+            return Some(Self { files, covered: Vec::new(), is_single: true });
         }
         let inside = |bind: &'a BindMount| {
             let path = Path::new(&bind.target).strip_prefix(&volume.target).ok();
@@ -82,18 +83,20 @@ impl<'a> Copies<'a> {
         has_directory(spec, volume).then(|| Self {
             files: own.into_iter().filter_map(|file| Some((inside(&file.bind)?, file))).collect(),
             covered: mounts.filter_map(inside).collect(),
+            is_single: false,
         })
     }
 
-    /// Adds, replaces and deletes the copies that no job has changed. The next call finishes an interrupted one.
-    pub(super) fn update(&self, volume: &Path, image: &InRoot<'_>) -> io::Result<()> {
+    /// Adds, replaces and deletes the copies that no job has changed. The next call finishes an interrupted one. Returns
+    /// the job's paths of the new contents that were not copied.
+    pub(super) fn update(&self, volume: &Path) -> io::Result<Vec<String>> {
         let volume = File::open(volume)?;
         let stored = match find(&volume, Path::new(RECORD))? {
             Found::File(json) => Some(serde_json::from_slice::<Record>(&json).unwrap_or_default()),
             Found::Nothing | Found::Other => None,
         };
         let (is_first, before) = (stored.is_none(), stored.unwrap_or_default());
-        let mut record = Record::new();
+        let (mut record, mut skipped) = (Record::new(), Vec::new());
         for (path, copied) in
             before.iter().filter(|(path, _)| !self.files.contains_key(path.as_path()))
         {
@@ -110,31 +113,56 @@ impl<'a> Copies<'a> {
             let content = fs::read(&file.bind.source)?;
             let (old, new) =
                 (before.get(*path), Copied { checksum: checksum(&content), mode: file.mode });
-            let is_due = old != Some(&new)
-                && match find(&volume, path)? {
+            if is_first && file.was_mounted {
+                set_aside(&volume, path, &content)?;
+            }
+            if old != Some(&new) {
+                let found = find(&volume, path)?;
+                let is_untouched = match &found {
                     Found::Nothing => true,
                     Found::Other => false,
                     Found::File(bytes) => {
-                        let is_of_image = |text: String| text == String::from_utf8_lossy(&bytes);
-                        // Up to 0.4.0, the file was mounted over the image's, or over an empty one.
-                        let was_hidden = is_first
-                            && (bytes.is_empty()
-                                || image.read_text(&file.bind.target).is_ok_and(is_of_image));
-                        was_hidden
-                            || bytes == content
-                            || old.is_some_and(|old| old.checksum == checksum(&bytes))
+                        *bytes == content || old.is_some_and(|old| old.checksum == checksum(bytes))
                     }
                 };
-            if is_due {
-                write(&volume, path, &content, file.mode, (file.uid, file.gid))?;
+                if !is_untouched {
+                    skipped.push(file.bind.target.clone());
+                } else if self.is_single && matches!(found, Found::File(_)) {
+                    overwrite(&path_of(&volume).join(SINGLE_FILE), &content, file.mode)?;
+                } else {
+                    write(&volume, path, &content, file.mode, (file.uid, file.gid))?;
+                }
             }
             record.insert(path.to_path_buf(), new);
         }
-        if record == before {
-            return Ok(());
+        if record != before {
+            write(&volume, Path::new(RECORD), &serde_json::to_vec(&record)?, 0o600, (None, None))?;
         }
-        write(&volume, Path::new(RECORD), &serde_json::to_vec(&record)?, 0o600, (None, None))
+        Ok(skipped)
     }
+}
+
+/// Clears the place of a copy that used to be mounted there. The name of the hidden file begins with a dot, so that no
+/// pattern such as `conf.d/*` includes it.
+fn set_aside(volume: &File, path: &Path, content: &[u8]) -> io::Result<()> {
+    let Some((_directory, place)) = locate(volume, path, false)? else { return Ok(()) };
+    match find(volume, path)? {
+        Found::Nothing => Ok(()),
+        Found::File(bytes) if bytes.is_empty() || bytes == content => fs::remove_file(place),
+        Found::File(_) | Found::Other => {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            fs::rename(&place, place.with_file_name(format!(".{name}.flynn-hidden")))
+        }
+    }
+}
+
+fn overwrite(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+    let flags = libc::O_NOFOLLOW | libc::O_NONBLOCK;
+    let mut file = File::options().write(true).custom_flags(flags).open(path)?;
+    file.write_all(content)?;
+    file.set_len(content.len() as u64)?;
+    file.set_permissions(Permissions::from_mode(mode))?;
+    file.sync_all()
 }
 
 /// FNV-1a with 128 bits. A job that provokes a collision loses only its own file.
@@ -231,7 +259,6 @@ fn own(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::container::IdMap;
 
     /// A volume at `/data` of an image, and the job's private files.
     struct Case(tempfile::TempDir);
@@ -253,8 +280,8 @@ mod tests {
             fs::read_to_string(self.path(name)).ok()
         }
 
-        /// Starts a job that has these files.
-        fn start(&self, files: &[(&str, &str)]) {
+        /// Starts a job that has these files, and returns the skipped ones. 0.4.0 has mounted those that begin with `old`.
+        fn start(&self, files: &[(&str, &str)]) -> Vec<String> {
             let mount = |(index, (name, text)): (usize, &(&str, &str))| {
                 let source = self.0.path().join(format!("files/{index}"));
                 fs::write(&source, text).unwrap();
@@ -266,12 +293,13 @@ mod tests {
                     gid: None,
                     is_directory: false,
                     is_copy: true,
+                    was_mounted: name.starts_with("old"),
                 }
             };
             let mounts = Vec::from_iter(files.iter().enumerate().map(mount));
+            let is_single = matches!(files, [(SINGLE_FILE, _)]);
             let files = files.iter().map(|(name, _)| Path::new(*name)).zip(&mounts).collect();
-            let image = InRoot::open(&self.0.path().join("image"), IdMap::HOST).unwrap();
-            Copies { files, covered: Vec::new() }.update(&self.path(""), &image).unwrap();
+            Copies { files, covered: Vec::new(), is_single }.update(&self.path("")).unwrap()
         }
     }
 
@@ -287,13 +315,14 @@ mod tests {
         }
         fs::remove_file(case.path("deleted")).unwrap();
         case.start(&first);
-        case.start(&[
+        let skipped = case.start(&[
             ("a/same", "2"),
             ("edited", "2"),
             ("own", "2"),
             ("deleted", "1"),
             ("new", ""),
         ]);
+        assert_eq!(skipped, ["/data/edited", "/data/own"]);
         let names = ["a/same", "edited", "own", "kept", "new", "dropped", "deleted"];
         let found = names.map(|name| case.read(name).unwrap_or_else(|| "gone".to_owned()));
         assert_eq!(found, ["2", "job", "job", "job", "", "gone", "gone"]);
@@ -302,16 +331,28 @@ mod tests {
     #[test]
     fn a_volume_of_0_4_0_keeps_what_jobs_have_written() {
         let case = Case::new();
-        fs::write(case.0.path().join("image/data/stock"), "image").unwrap();
-        for (name, text) in [("stock", "image"), ("mounted", ""), ("users", "production")] {
+        for (name, text) in [("old-stock", "image"), ("old-empty", ""), ("users", "production")] {
             fs::write(case.path(name), text).unwrap();
         }
-        let names = ["stock", "mounted", "users"];
+        let names = ["old-stock", "old-empty", "users"];
         case.start(&names.map(|name| (name, "project")));
         assert_eq!(
             names.map(|name| case.read(name).unwrap()),
             ["project", "project", "production"]
         );
+        assert_eq!(case.read(".old-stock.flynn-hidden").unwrap(), "image");
+        fs::write(case.path("old-stock"), "job").unwrap();
+        case.start(&names.map(|name| (name, "project")));
+        assert_eq!(case.read("old-stock").unwrap(), "job");
+    }
+
+    #[test]
+    fn a_single_file_stays_the_one_that_running_jobs_have_mounted() {
+        let case = Case::new();
+        case.start(&[(SINGLE_FILE, "first version")]);
+        let mounted = File::open(case.path(SINGLE_FILE)).unwrap();
+        case.start(&[(SINGLE_FILE, "second")]);
+        assert_eq!(io::read_to_string(mounted).unwrap(), "second");
     }
 
     #[test]

@@ -23,18 +23,19 @@ const COPYING: &str = ".flynn-copying";
 const COPIED: &str = ".flynn-copied";
 
 /// Prepares the volume of `bind` for a job of that user. With `copies`, it gets those instead of the image's files.
+/// Returns the copies that were skipped.
 pub(crate) fn prepare_volume(
     root: &InRoot<'_>,
     (bind, is_shared): (&BindMount, bool),
     copies: Option<&Copies<'_>>,
     ids: IdMap<'_>,
     user: &Identity,
-) -> Result<(), SetupError> {
+) -> Result<Vec<String>, SetupError> {
     let prepare = || {
         // A job that only reads waits too, so that it sees no partial copy.
         let _lock = is_shared.then(|| lock(&bind.source)).transpose()?;
         if !bind.writeable {
-            return Ok(());
+            return Ok(Vec::new());
         }
         let volume = &bind.source;
         let is_new = is_unused(volume)?;
@@ -53,7 +54,7 @@ pub(crate) fn prepare_volume(
             give_to(volume, user)?;
         }
         publish(volume)?;
-        copies.map_or(Ok(()), |copies| copies.update(volume, root))
+        copies.map_or(Ok(Vec::new()), |copies| copies.update(volume))
     };
     prepare().step_with(|| format!("preparing the volume at {}", bind.target))
 }

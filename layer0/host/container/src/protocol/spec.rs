@@ -197,6 +197,9 @@ pub struct FileMount {
     /// The file is copied into such a volume, and belongs to its directory's owner by default.
     #[serde(default)]
     pub is_copy: bool,
+    /// Version 0.4.0 mounted the file over the volume's, which no job has therefore seen.
+    #[serde(default)]
+    pub was_mounted: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

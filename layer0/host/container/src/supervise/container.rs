@@ -42,6 +42,8 @@ pub(super) struct Container {
     pub(super) unlimited: Vec<&'static str>,
     /// Why connections to localhost are not redirected to the router, if that failed.
     pub(super) redirect_error: Option<io::Error>,
+    /// The files whose new content was not copied, because a job has changed them.
+    pub(super) skipped: Vec<String>,
 }
 
 /// Creates the container; on failure nothing is left.
@@ -79,7 +81,7 @@ fn start_in(
     let mut first = FirstProcess::clone(spec, &program, channel, theirs, &groups)?;
     // Init starts while its root is built, and waits for it.
     first.go().step("starting init")?;
-    let (root, identity) = build_root(spec, &first)?;
+    let (root, identity, skipped) = build_root(spec, &first)?;
     network.switch_back()?;
     let config =
         InitConfig { cgroups: cgroup_views(trees), ..init_config(spec, identity, capabilities) };
@@ -91,7 +93,17 @@ fn start_in(
     let redirect_error = spec.router.as_ref().and_then(|to| cgroup.redirect_to_router(to).err());
     let (channel, init_pid, pidfd) = first.release();
     let unlimited = trees.missing_limits();
-    Ok(Container { channel, init_pid, pidfd, cgroup, oom, checks: None, unlimited, redirect_error })
+    Ok(Container {
+        channel,
+        init_pid,
+        pidfd,
+        cgroup,
+        oom,
+        checks: None,
+        unlimited,
+        redirect_error,
+        skipped,
+    })
 }
 
 /// A descriptor of this program that a job cannot write through, not even as the host's root: a
@@ -293,8 +305,11 @@ fn become_init(
     sys::exit_now(70)
 }
 
-/// Builds the complete root as one detached mount.
-fn build_root(spec: &JobSpec, first: &FirstProcess) -> Result<(OwnedFd, Identity), SetupError> {
+/// Builds the complete root as one detached mount. It also returns the skipped copies.
+fn build_root(
+    spec: &JobSpec,
+    first: &FirstProcess,
+) -> Result<(OwnedFd, Identity, Vec<String>), SetupError> {
     let ids = first.ids();
     let overlay = Overlay {
         layers: &spec.layers,
@@ -312,15 +327,22 @@ fn build_root(spec: &JobSpec, first: &FirstProcess) -> Result<(OwnedFd, Identity
     if !spec.working_dir.is_empty() {
         root.make_dir(&spec.working_dir)?;
     }
+    let mut skipped = Vec::new();
     // Nothing is copied after a volume is mounted: other jobs could change the source of the copy.
     for volume in &spec.volumes {
         let is_shared = spec.shared_volumes.contains(&volume.target);
         let copies = Copies::new(spec, volume);
-        prepare_volume(&root, (volume, is_shared), copies.as_ref(), ids, &identity)?;
+        skipped.extend(prepare_volume(
+            &root,
+            (volume, is_shared),
+            copies.as_ref(),
+            ids,
+            &identity,
+        )?);
     }
     mount_volumes_and_files(&root, spec, ids, &identity)?;
     spec.bind_files.iter().try_for_each(|file| bind_mount(&root, file, ids))?;
-    Ok((detach(&path)?, identity))
+    Ok((detach(&path)?, identity, skipped))
 }
 
 /// Mounts a read-only /sys of the job's network, in which the supervisor is at this moment.

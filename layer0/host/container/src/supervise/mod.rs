@@ -166,6 +166,13 @@ impl Supervisor {
                     let line = format!("connections to localhost do not reach the router: {error}");
                     log(&mut self.spools[2], "warn", &line);
                 }
+                // Unlike the init stream, stderr is in the app's log by default.
+                for path in &container.skipped {
+                    let line = format!(
+                        "{path} is not replaced by the project's file: a job has changed it"
+                    );
+                    log(&mut self.spools[1], "warn", &line);
+                }
                 self.container = Some(container);
             }
             Err(error) => {

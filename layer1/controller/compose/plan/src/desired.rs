@@ -136,6 +136,9 @@ pub struct File {
     /// The file is copied into the volume of its directory, unless a job has changed it there.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_copy: bool,
+    /// Version 0.4.0 mounted this copy over the volume, so the volume's own file is not what the app has used.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub was_mounted: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

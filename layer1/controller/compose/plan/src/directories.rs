@@ -34,7 +34,8 @@ pub(crate) fn deployed(stored: &Desired, volume: &str) -> Option<Deployed> {
                 if let Some(name) = path.strip_prefix(&format!("{target}/"))
                     && if has_copies { file.is_copy } else { file.writable }
                 {
-                    found.files.insert(name.to_owned(), file.clone());
+                    let was_mounted = file.was_mounted || !has_copies;
+                    found.files.insert(name.to_owned(), File { was_mounted, ..file.clone() });
                 }
             }
         }
@@ -53,14 +54,17 @@ fn writable_targets<'a>(service: &'a Service, volume: &str) -> Vec<&'a String> {
     mounts.map(|(target, _)| target).collect()
 }
 
-/// The local files, but with SQLite databases as they were first deployed: a database that gets another one's journal, or
+/// The local files that follow the deployed ones. SQLite databases stay as they were first deployed: a database that gets another one's journal, or
 /// keeps its journal while it is replaced, is corrupt.
-pub(crate) fn without_local_databases(mut local: Files, deployed: Files) -> Files {
+pub(crate) fn updated(mut local: Files, deployed: Files) -> Files {
     let is_database = |name: &str, file: &File| {
         file.content.starts_with(b"SQLite format 3\0")
             || ["-journal", "-shm", "-wal"].iter().any(|suffix| name.ends_with(suffix))
     };
     local.retain(|name, file| !is_database(name, file));
+    for (name, file) in &mut local {
+        file.was_mounted = deployed.get(name).is_some_and(|it| it.was_mounted);
+    }
     local.extend(deployed.into_iter().filter(|(name, file)| is_database(name, file)));
     local
 }

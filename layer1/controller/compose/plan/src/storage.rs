@@ -329,7 +329,7 @@ impl Bind<'_> {
             }
             (Some(local), None) => (local, is_copied),
             (Some(local), Some(deployed)) if !deployed.files.is_empty() => {
-                (directories::without_local_databases(local, deployed.files), is_copied)
+                (directories::updated(local, deployed.files), is_copied)
             }
             (local, Some(deployed)) => {
                 let is_ignored =

@@ -42,7 +42,16 @@ pub(super) fn pristine(service: &Service) -> Release {
         host_aliases::set(&mut release, name, variable);
     }
     for (path, file) in service.files.clone() {
-        let compose_plan::File { content, mode, uid, gid, writable, is_directory, is_copy } = file;
+        let compose_plan::File {
+            content,
+            mode,
+            uid,
+            gid,
+            writable,
+            is_directory,
+            is_copy,
+            was_mounted,
+        } = file;
         let file = ReleaseFile {
             path,
             content,
@@ -52,6 +61,7 @@ pub(super) fn pristine(service: &Service) -> Release {
             writable,
             is_directory,
             is_copy,
+            was_mounted,
         };
         files::set(&mut release, &file);
     }

@@ -153,13 +153,17 @@ fn the_directories_of_0_4_0_keep_their_volumes_and_files() {
         service.files.retain(|_, file| !file.is_directory);
         service.files.values_mut().for_each(|file| (file.is_copy, file.mode) = (false, 0o666));
     }
-    case = case.file("data/users", "laptop");
-    let plan = case.accept(project);
+    case = case.file("data/users", "laptop").file("site/new", "n");
+    let before = case.stored.services["b"].clone();
+    let plan = case.deploy(project);
+    let files = &plan.desired.services["a"].files;
+    assert!(files["/site/index"].was_mounted && !files["/site/new"].was_mounted);
+    assert_eq!(case.accept(project).desired, plan.desired);
     assert_eq!(
         (copies(&plan), mounts(&plan, "a")),
-        ("/site/index:1".into(), "dir.site:/site".into())
+        ("/site/index:1, /site/new:1".into(), "dir.site:/site".into())
     );
-    assert_eq!(plan.desired.services["b"], case.stored.services["b"]);
+    assert_eq!(plan.desired.services["b"], before);
 }
 
 #[test]
