@@ -14,14 +14,24 @@ pub type GroupNames = BTreeMap<String, BTreeSet<Ipv4Addr>>;
 /// The names of all groups, by team and group ID.
 pub type ShortNames = BTreeMap<(String, String), GroupNames>;
 
-/// Replaces the table in one transaction. Open connections keep their targets. A packet for a name without jobs is
+/// The conntrack zone of UDP packets for a name with these jobs. A socket that keeps sending would keep its entry, and
+/// with it a job that has exited. In another zone it gets a new entry.
+fn zone(jobs: &BTreeSet<Ipv4Addr>) -> u32 {
+    const ZONES: u32 = 65_521;
+    1 + jobs.iter().fold(0, |sum, ip| (sum * 257 + ip.to_bits() % ZONES) % ZONES)
+}
+
+/// Replaces the table in one transaction. Open TCP connections keep their targets. A packet for a name without jobs is
 /// dropped, so its sender retries until one has started.
 pub(crate) fn rules(names: &GroupNames, gateway: Ipv4Addr) -> String {
-    let mut targets = String::new();
+    let (mut targets, mut zones) = (String::new(), String::new());
     for (name, jobs) in names.iter().filter(|(_, jobs)| !jobs.is_empty()) {
         let Some(address) = stable_address(name, names.keys().map(String::as_str)) else {
             continue;
         };
+        let zone = zone(jobs);
+        let _ =
+            writeln!(zones, "    ip daddr {address} meta l4proto udp ct original zone set {zone}");
         let choices =
             Vec::from_iter(jobs.iter().enumerate().map(|(at, ip)| format!("{at} : {ip}")));
         let (count, choices) = (choices.len(), choices.join(", "));
@@ -34,6 +44,10 @@ pub(crate) fn rules(names: &GroupNames, gateway: Ipv4Addr) -> String {
         "table ip flynn
 delete table ip flynn
 table ip flynn {{
+  chain assign_zones {{
+    type filter hook output priority -300; policy accept;
+{zones}  }}
+
   chain translate {{
     type nat hook output priority -100; policy accept;
     ip daddr 127.0.0.11 meta l4proto {{ tcp, udp }} th dport 53 dnat to {gateway}

@@ -1,10 +1,10 @@
 //! The stable address of a short name follows its jobs, and Docker's name server address reaches the host's.
 
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, UdpSocket};
 
 use host_network::{JobNetwork, JobRequest, Network, Partition, ShortNames};
 
-use crate::world::{in_a_world, inside, job, reaches, serve, serve_inside};
+use crate::world::{datagrams, in_a_world, inside, job, reaches, receive, serve, serve_inside};
 
 const GROUP: &str = "0f0e0d0c-1111-4222-8333-000000000001";
 
@@ -43,5 +43,22 @@ fn a_stable_address_follows_its_jobs_also_after_a_restart_of_the_daemon() {
         let network = world.network().await;
         network.set_short_names(names(&second)).await.unwrap();
         assert!(connects(&proxy, address, 7002, true) && !connects(&proxy, address, 7001, false));
+    });
+}
+
+#[test]
+fn a_udp_socket_follows_a_name_to_its_new_job() {
+    in_a_world(async |world| {
+        let address = host_api::stable_address("app", []).unwrap();
+        let network = world.network().await;
+        let client = member(&network, "client", 80).await;
+        let socket = inside(&client.netns, || UdpSocket::bind("0.0.0.0:0").unwrap());
+        for name in ["first", "second"] {
+            let app = member(&network, name, 80).await;
+            let server = datagrams(&app.netns, app.ip, 8125);
+            network.set_short_names(names(&app)).await.unwrap();
+            socket.send_to(name.as_bytes(), (address, 8125)).unwrap();
+            assert_eq!(receive(&server), name);
+        }
     });
 }
