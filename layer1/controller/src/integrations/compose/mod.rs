@@ -81,7 +81,9 @@ pub(crate) async fn start(
 ) -> Result<Json<ComposeOperation>> {
     audit::note("project", check::single_line(&name, MAX_ORIGIN));
     audit::note("action", request.action);
-    let (digest, source) = (request.digest.take(), request.source.clone());
+    // `run` and `pull` do not deploy their files.
+    let has_goal = request.selection.as_ref().is_some_and(|it| it.goal.is_some());
+    let (digest, source) = (request.digest.take(), request.source.clone().filter(|_| !has_goal));
     let Planned { plan, project, settings, order } =
         Box::pin(make_plan(&controller, &caller, name, request)).await?;
     let Some(order) = order else { return Err(refused(&plan)) };
@@ -282,10 +284,10 @@ async fn make_plan(
         }
     }
     if let Some(selection) = selection.filter(|_| plan.refusals.is_empty()) {
-        selection::apply(&controller.client().await?, &members, selection, &mut order).await?;
-        if order.target.is_images_only() {
+        if selection.goal.is_some() {
             settings.rollback_to = rollback_to;
         }
+        selection::apply(&controller.client().await?, &members, selection, &mut order).await?;
     }
     drop(members);
     let group = project.as_ref().map(|it| &it.group);

@@ -54,22 +54,23 @@ pub(super) async fn apply(
         }
         services.extend(desired.databases.keys().cloned());
     }
+    let mut prepared = BTreeSet::new();
     if goal == Some(ComposeGoal::Prepare) {
         for (name, service) in &mut desired.services {
-            let member = members.get(name);
-            let has_run = service.once && member.is_some_and(|it| it.state.deployed.is_some());
-            let is_running = match member {
+            let is_running = match members.get(name) {
                 Some(member) => member.is_scaled_up(db).await?,
                 None => false,
             };
-            if is_running || has_run && named.contains(name) {
+            if is_running {
                 services.remove(name);
+            } else if named.contains(name) && service.once {
+                prepared.insert(name.clone());
             } else if named.contains(name) {
-                (service.replicas, service.once) = (0, false);
+                service.replicas = 0;
             }
         }
     }
-    target.partial = Some(Partial { services, images_only });
+    target.partial = Some(Partial { services, images_only, prepared });
     Ok(())
 }
 
@@ -78,6 +79,10 @@ impl Target {
     pub(crate) fn touches(&self, service: &str) -> bool {
         !self.inactive.contains(service)
             && self.partial.as_ref().is_none_or(|it| it.services.contains(service))
+    }
+
+    pub(crate) fn only_prepares(&self, service: &str) -> bool {
+        self.partial.as_ref().is_some_and(|it| it.prepared.contains(service))
     }
 
     pub(crate) fn is_images_only(&self) -> bool {

@@ -59,6 +59,9 @@ pub(crate) struct Partial {
     pub(crate) services: BTreeSet<String>,
     /// The operation ends when they have their images.
     pub(crate) images_only: bool,
+    /// Services that run once, and get their release without being run.
+    #[serde(default)]
+    pub(crate) prepared: BTreeSet<String>,
 }
 
 /// What the project has done with one service.

@@ -224,7 +224,7 @@ impl Run<'_> {
         member.state.is_stale = may_run && (has_new_release || member.state.is_stale);
         member.save(change).await?;
         self.set_status(name, Status::Done);
-        if member.state.is_stale && !self.is_ending() {
+        if member.state.is_stale && !self.is_ending() && !self.order.target.only_prepares(name) {
             self.caller(change.tx()).await?.require(&member.app, Role::Deployer)?;
             let job = NewJob {
                 release: member.app.release.clone(),

@@ -2,7 +2,10 @@
 
 use axum::Router;
 use axum::routing::get;
-use controller_api::{ComposeAction, ComposeFile, ComposeRequest, ComposeSource, REGISTRY_AUTH};
+use controller_api::{
+    ComposeAction, ComposeFile, ComposeGoal, ComposeRequest, ComposeSelection, ComposeSource,
+    REGISTRY_AUTH,
+};
 use fixture::{JobBehaviour, On};
 
 use super::world::{World, run, source};
@@ -97,4 +100,23 @@ async fn a_catalog_is_fetched_from_allowed_addresses_for_deployers() {
     );
     let viewer = world.user("bob", "viewer", On::Team("default")).await;
     assert!(viewer.api().catalog(&url).await.unwrap_err().to_string().contains("role deployer"));
+}
+
+#[tokio::test]
+async fn run_prepares_the_new_image_and_changes_neither_the_source_nor_the_rollback() {
+    let world = World::start().await;
+    let file = |tag: u32| {
+        source(&format!("services: {{task: {{image: 'shop:{tag}', x-flynn: {{once: true}}}}}}"))
+    };
+    for tag in [1, 2] {
+        world.apply(&ComposeRequest::up(file(tag))).await;
+    }
+    let (services, goal) = (["task".to_owned()].into(), Some(ComposeGoal::Prepare));
+    let selection = Some(ComposeSelection { services, no_deps: false, goal });
+    let prepared = world.apply(&ComposeRequest { selection, ..ComposeRequest::up(file(3)) }).await;
+    assert!(prepared.steps.iter().all(|it| it.run.is_none()), "{prepared:?}");
+    assert_eq!(world.current("task").await.meta[controller_api::META_IMAGE], "shop:3");
+    assert_eq!(world.api().compose_source("shop", None).await.unwrap(), file(2));
+    world.apply(&ComposeRequest::new(ComposeAction::Rollback)).await;
+    assert_eq!(world.current("task").await.meta[controller_api::META_IMAGE], "shop:1");
 }
