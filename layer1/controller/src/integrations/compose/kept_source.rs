@@ -56,10 +56,24 @@ pub(super) async fn record(
         // Both apply to one request only.
         source.variables.remove(REGISTRY_AUTH);
         source.pull = false;
+        for path in source.env_files.iter().map(String::as_str).chain([".env"]) {
+            if let Some(file) = source.files.get_mut(path) {
+                let lines = file.data.split_inclusive(|byte| *byte == b'\n');
+                file.data =
+                    lines.filter(|line| !sets_registry_auth(line)).flatten().copied().collect();
+            }
+        }
     } else if let (ComposeAction::Rollback, Some(number)) = (operation.action, revision) {
         source = sources::find(change.tx(), group, number).await?;
     } else {
         return Ok(());
     }
     sources::put(change, (group, LATEST), &operation.id, source.as_ref()).await
+}
+
+fn sets_registry_auth(line: &[u8]) -> bool {
+    let line = line.trim_ascii_start();
+    let line = line.strip_prefix(b"export ").unwrap_or(line).trim_ascii_start();
+    let rest = line.strip_prefix(REGISTRY_AUTH.as_bytes());
+    rest.is_some_and(|rest| matches!(rest.trim_ascii_start(), [b'=' | b':', ..]))
 }

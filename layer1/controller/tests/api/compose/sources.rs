@@ -26,6 +26,8 @@ async fn each_revision_and_the_latest_attempt_keep_their_source() {
     let stored = async |revision: Option<u32>| api.compose_source("shop", revision).await.unwrap();
     let mut first = colored("crimson", "");
     first.variables.insert(REGISTRY_AUTH.to_owned(), "me:secret@registry.invalid".to_owned());
+    let env = format!("{REGISTRY_AUTH}=me:secret@registry.invalid\nCOLOR=crimson\n");
+    first.files.insert(".env".to_owned(), ComposeFile::new(env));
     world.apply(&ComposeRequest::up(first)).await;
     assert_eq!(world.current("web").await.meta[controller_api::META_IMAGE], "shop:1");
     world.apply(&ComposeRequest::up(colored("blue", ""))).await;
