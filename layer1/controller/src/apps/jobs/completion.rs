@@ -35,7 +35,9 @@ pub(super) async fn scale_down(change: &mut Change<'_>, job: &Job, uuid: &JobUui
     };
     // A deployment's worker would follow its desired counts too late: the scheduler would replace the job first.
     let formation = store::formations::find(change.tx(), id, release_id.as_str()).await?;
-    let Some(request) = formation.and_then(|it| one_less(&it.processes?)) else { return Ok(()) };
+    let counts = formation.and_then(|it| it.processes).unwrap_or_default();
+    let Some(request) = one_less(&counts) else { return Ok(()) };
+    store::compose::note_exit(change, id, counts[&job.process_type]).await?;
     let step = deployment.as_ref().and_then(|it| it.id.as_ref());
     let origin = step.map_or(ScaleOrigin::User, ScaleOrigin::Step);
     scaling::add_in(change, id, &release, request, Kind::Scale, origin).await?;

@@ -84,7 +84,7 @@ impl Difference {
             || routes::ports(&deployed.service) != routes::ports(service)
             || deployed.volumes != volumes(&order.target.desired, service);
         if deployed.service.once == service.once {
-            this.compare_counts(&deployed.service, service);
+            this.compare_counts(&deployed.service, service, member.state.reduced);
         }
         Ok(this)
     }
@@ -139,9 +139,18 @@ impl Difference {
         self.kept.extend(line("keep what was added by hand", added));
     }
 
-    /// A count that was set by hand or by a policy stays, unless it is zero.
-    fn compare_counts(&mut self, deployed: &Service, service: &Service) {
-        let (now, wanted) = (self.jobs_now, self.jobs);
+    /// A count that was set by hand or by a policy stays, unless it is zero. Jobs that have exited still count.
+    fn compare_counts(
+        &mut self,
+        deployed: &Service,
+        service: &Service,
+        reduced: Option<(u32, u32)>,
+    ) {
+        let before_exits = reduced.filter(|(_, after)| *after == self.jobs_now && !service.once);
+        let (now, wanted) = (before_exits.map_or(self.jobs_now, |(before, _)| before), self.jobs);
+        if before_exits.is_some() && wanted > 0 {
+            self.reasons.push("start the jobs that have exited".to_owned());
+        }
         if now == wanted {
             return;
         }

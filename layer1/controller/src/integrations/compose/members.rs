@@ -66,6 +66,7 @@ pub(crate) async fn ensure(
             built: None,
             deployed: None,
             is_stale: false,
+            reduced: None,
             routes: Default::default(),
             restoring: None,
         };

@@ -81,6 +81,9 @@ pub(crate) struct ServiceState {
     pub(crate) deployed: Option<Deployed>,
     /// Whether it must be restarted, or run again, although its definition is unchanged.
     pub(crate) is_stale: bool,
+    /// The count before and after jobs exited that their restart policy does not replace. `up` starts them again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reduced: Option<(u32, u32)>,
     /// The routes that the project has added. It removes no others.
     pub(crate) routes: BTreeSet<RouteId>,
     /// What remains to be done for a service of a restored project, before any service starts.
@@ -196,6 +199,21 @@ pub(crate) async fn put_service(
 pub(crate) async fn forget_databases(change: &Change<'_>, apps: &[AppId]) -> Result<()> {
     let query = "UPDATE compose_services SET state = state - 'external_id' WHERE app_id = ANY($1::text[]::uuid[])";
     uncached::execute(change.tx(), query, &[&rows::texts(apps)]).await
+}
+
+/// Notes in [`ServiceState::reduced`] that an exit has reduced the app's count from `count` by one.
+pub(crate) async fn note_exit(change: &Change<'_>, app: &AppId, count: u32) -> Result<()> {
+    let query = "UPDATE compose_services SET state = state || jsonb_build_object('reduced', jsonb_build_array( \
+           CASE WHEN (state -> 'reduced' ->> 1)::int8 = $2::int8 THEN (state -> 'reduced' ->> 0)::int8 ELSE $2::int8 END, \
+           $2::int8 - 1)) \
+         WHERE app_id = $1::text::uuid";
+    execute(change.tx(), query, params! { app.as_str(), i64::from(count) }).await
+}
+
+pub(crate) async fn forget_exits(change: &Change<'_>, app: &AppId) -> Result<()> {
+    let query =
+        "UPDATE compose_services SET state = state - 'reduced' WHERE app_id = $1::text::uuid";
+    execute(change.tx(), query, &[&app.as_str()]).await
 }
 
 /// The retained revisions, the newest first.

@@ -144,6 +144,7 @@ impl Run<'_> {
             volumes::check_rollback(change.tx(), &member.id, &release).await?;
         }
         let deployment = deploy(change, &caller, member, &release, difference.jobs).await?;
+        store::compose::forget_exits(change, &member.id).await?;
         let has_new_release = difference.needs_release;
         if !service.once {
             self.note(

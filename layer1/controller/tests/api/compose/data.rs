@@ -97,4 +97,6 @@ services:
         }
     }
     assert_eq!(Vec::from_iter(world.counts().await.into_values()), [1, 1, 1, 1]);
+    world.apply(&up(yaml)).await;
+    assert_eq!(Vec::from_iter(world.counts().await.into_values()), [2, 2, 1, 1]);
 }
