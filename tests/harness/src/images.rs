@@ -32,6 +32,9 @@ struct Definition {
     /// Only tests use the image.
     #[serde(default)]
     for_tests: bool,
+    /// A platform works without the image, and the default test tier does not use it.
+    #[serde(default)]
+    optional: bool,
     suite: Option<String>,
     #[serde(default)]
     packages: Vec<String>,
@@ -97,6 +100,9 @@ pub struct Selection {
     /// Leave out images that only tests use
     #[arg(long)]
     pub platform: bool,
+    /// Leave out images that a platform works without
+    #[arg(long)]
+    pub required: bool,
     /// Trust only public certificate authorities, not those added to this machine: for images that others run
     #[arg(long)]
     pub public_roots: bool,
@@ -110,7 +116,9 @@ pub struct Selection {
 impl Selection {
     fn includes(&self, name: &str, definition: &Definition) -> bool {
         let is_named = self.names.is_empty() || self.names.iter().any(|wanted| wanted == name);
-        is_named && !(self.platform && definition.for_tests)
+        let is_excluded =
+            (self.platform && definition.for_tests) || (self.required && definition.optional);
+        is_named && !is_excluded
     }
 }
 
@@ -368,6 +376,10 @@ mod tests {
         let platform = Selection { platform: true, ..Selection::default() };
         assert!(platform.includes("core", &ours) && !platform.includes("test-apps", &tests));
         assert!(Selection::default().includes("test-apps", &tests));
+        let optional: Definition = toml::from_str("optional = true").unwrap();
+        let required = Selection { required: true, ..Selection::default() };
+        assert!(required.includes("core", &ours) && !required.includes("postgres-15", &optional));
+        assert!(platform.includes("postgres-15", &optional));
         let named = Selection { names: vec!["core".to_owned()], ..Selection::default() };
         assert!(named.includes("core", &ours) && !named.includes("test-apps", &tests));
     }
