@@ -378,8 +378,8 @@ mod tests {
         assert!(Selection::default().includes("test-apps", &tests));
         let optional: Definition = toml::from_str("optional = true").unwrap();
         let required = Selection { required: true, ..Selection::default() };
-        assert!(required.includes("core", &ours) && !required.includes("postgres-15", &optional));
-        assert!(platform.includes("postgres-15", &optional));
+        assert!(required.includes("core", &ours) && !required.includes("postgres15", &optional));
+        assert!(platform.includes("postgres15", &optional));
         let named = Selection { names: vec!["core".to_owned()], ..Selection::default() };
         assert!(named.includes("core", &ours) && !named.includes("test-apps", &tests));
     }
