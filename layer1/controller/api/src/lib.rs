@@ -81,6 +81,7 @@ mod shared_variable;
 mod shared_volume;
 mod ssh;
 mod sso;
+mod team_server;
 mod transfer;
 mod trust;
 pub mod tunnel;
@@ -253,6 +254,11 @@ pub use sso::{
     GroupMapping, LOGIN_APPROVAL_PATH, LoginMethods, LoginProgress, LoginRedemption, LoginRequest,
     REASON_SSO_REQUIRED, SSO_CALLBACK_PATH, SsoCallback, SsoEmail, SsoIdentity, SsoLink, SsoLogin,
     SsoRedirect, SsoSettings, SsoStatus, login_request_code,
+};
+pub use team_server::{
+    META_DATABASE_PROVIDER, META_DATABASE_REPLICAS, META_DATABASE_SERVER, META_DATABASE_TEMPLATE,
+    META_DATABASE_VERSION, ServerKind, ServerOptions, TeamServer, TeamServerChange, resource_alias,
+    server_provider_url,
 };
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use trust::{NewTrustRule, TokenExchange, TrustRule};

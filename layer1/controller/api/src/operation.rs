@@ -4,7 +4,7 @@ use kit_ids::{AppId, DeploymentId, OperationId, ReleaseId, ResourceId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::{ServerOptions, Timestamp};
 
 crate::names::text_enum! {
     /// What an operation does.
@@ -70,6 +70,9 @@ pub struct OperationRequest {
     /// For `rotate`: the teams whose shared variables are updated, with the apps that refer to those variables.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub update_teams: Vec<String>,
+    /// For `add`: the server and the locale of the new database.
+    #[serde(default, skip_serializing_if = "ServerOptions::is_default")]
+    pub options: ServerOptions,
 }
 
 /// The copies of a resource's current password that a rotation updates only on request.
@@ -116,6 +119,7 @@ impl OperationRequest {
             replace: None,
             update_apps: Vec::new(),
             update_teams: Vec::new(),
+            options: ServerOptions::default(),
         }
     }
 

@@ -61,6 +61,14 @@ pub(crate) async fn with_meta(db: &impl Db, key: &str, value: &str) -> Result<Ve
     all(db, &query, &[&key, &value], from_row).await
 }
 
+/// The apps whose metadata has this key, the oldest first.
+pub(super) async fn having_meta(db: &impl Db, key: &str) -> Result<Vec<App>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL AND meta ? $1::text ORDER BY created_at"
+    );
+    all(db, &query, &[&key], from_row).await
+}
+
 pub(crate) async fn update(change: &Change<'_>, id: &AppId, changes: &Changes) -> Result<()> {
     let query = "UPDATE apps SET meta = coalesce($2, meta), strategy = coalesce($3, strategy), \
          deploy_timeout = coalesce($4, deploy_timeout), \

@@ -88,6 +88,7 @@ pub(crate) mod services;
 pub(crate) mod sharing;
 pub(crate) mod ssh_keys;
 pub(crate) mod sso;
+pub(crate) mod team_servers;
 pub(crate) mod teams;
 pub(crate) mod tokens;
 pub(crate) mod trust_rules;
@@ -172,6 +173,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V55__deleted_projects", include_str!("../../migrations/V55__deleted_projects.sql")),
     ("V56__restores", include_str!("../../migrations/V56__restores.sql")),
     ("V57__compose_sources", include_str!("../../migrations/V57__compose_sources.sql")),
+    ("V60__database_servers", include_str!("../../migrations/V60__database_servers.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

@@ -8,7 +8,7 @@ use kit_pg::Row;
 
 use super::change::{Change, Op};
 use super::encryption::columns::RESOURCE_ENV;
-use super::{Db, Params, all, apps, execute, one, releases, rows, uncached};
+use super::{Db, Params, all, apps, execute, one, releases, rows, team_servers, uncached};
 use crate::error::{Error, Result};
 
 const SELECT: &str = "SELECT resources.id::text AS id, provider_id::text AS provider_id, external_id, env, \
@@ -72,8 +72,10 @@ pub(crate) async fn add_former_apps(
 }
 
 pub(crate) async fn update_env(change: &Change<'_>, id: &str, resource: &Resource) -> Result<()> {
-    let query = "UPDATE resources SET env = $2 WHERE id = $1::text::uuid AND deleted_at IS NULL";
-    execute(change.tx(), query, &[&id, &RESOURCE_ENV.encrypt(change, &resource.env)?]).await
+    let query = "UPDATE resources SET env = $2, server = $3 WHERE id = $1::text::uuid AND deleted_at IS NULL";
+    let server = team_servers::named_by(change.tx(), resource).await?;
+    execute(change.tx(), query, &[&id, &RESOURCE_ENV.encrypt(change, &resource.env)?, &server])
+        .await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, resource: &Resource) -> Result<()> {
@@ -152,13 +154,14 @@ async fn select(db: &impl Db, condition: &str, values: Params<'_>) -> Result<Vec
 
 /// Stores a resource and its apps.
 pub(crate) async fn insert(change: &mut Change<'_>, resource: Resource) -> Result<Resource> {
-    let query = "INSERT INTO resources (id, provider_id, external_id, env) \
-         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4) \
+    let query = "INSERT INTO resources (id, provider_id, external_id, env, server) \
+         VALUES (coalesce($1::text::uuid, gen_random_uuid()), $2::text::uuid, $3, $4, $5) \
          RETURNING id::text AS id, created_at";
     let (id, provider) =
         (rows::text_of(resource.id.as_ref()), rows::text_of(resource.provider.as_ref()));
     let env = RESOURCE_ENV.encrypt(change, &resource.env)?;
-    let values = params! { id, provider, resource.external_id, env };
+    let server = team_servers::named_by(change.tx(), &resource).await?;
+    let values = params! { id, provider, resource.external_id, env, server };
     let row = change.tx().query_one(query, values).await?;
     let id = Some(rows::parsed(&row, "id")?);
     let resource = Resource { id, created_at: rows::maybe_time(&row, "created_at")?, ..resource };

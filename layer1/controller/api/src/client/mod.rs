@@ -42,6 +42,7 @@ mod scaling;
 mod schedules;
 mod sso;
 mod streams;
+mod team_servers;
 mod transfer;
 mod variables;
 mod volumes;

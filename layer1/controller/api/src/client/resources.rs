@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// A provider may have to start a database cluster first.
-const PROVISION_TIMEOUT: Duration = Duration::from_secs(660);
+pub(super) const PROVISION_TIMEOUT: Duration = Duration::from_secs(660);
 
 impl Client {
     pub async fn providers(&self) -> Result<Vec<Provider>, ClientError> {

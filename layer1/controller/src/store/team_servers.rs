@@ -1,0 +1,153 @@
+//! Queries of the database servers of teams. A server's only record is its app.
+
+use std::time::Duration;
+
+use controller_api::{
+    App, META_DATABASE_PROVIDER, META_DATABASE_REMOVED, META_DATABASE_SERVER,
+    META_DATABASE_TEMPLATE, META_SYSTEM_APP, Provider, Resource,
+};
+use kit_ids::{AppId, ResourceId};
+
+use super::change::Change;
+use super::{Db, all, apps, execute, exists, first, rows};
+use crate::error::Result;
+
+/// Serializes the choice, the creation and the deletion of servers.
+const LOCK: i64 = 0x7365_7276_6572;
+
+/// A resource on a team's server.
+#[derive(Debug)]
+pub(crate) struct Placed {
+    /// The provider's name.
+    pub(crate) provider: String,
+    pub(crate) external_id: String,
+    pub(crate) server: String,
+}
+
+pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
+    execute(change.tx(), "SELECT pg_advisory_xact_lock($1)", &[&LOCK]).await
+}
+
+/// All servers, including those that are being deleted, the oldest first.
+pub(crate) async fn list(db: &impl Db) -> Result<Vec<App>> {
+    let mut found = apps::having_meta(db, META_DATABASE_SERVER).await?;
+    found.retain(App::is_team_server);
+    Ok(found)
+}
+
+/// The templates of a provider that have a release.
+pub(crate) async fn templates(db: &impl Db, provider: &str) -> Result<Vec<App>> {
+    let mut found = apps::having_meta(db, META_DATABASE_TEMPLATE).await?;
+    found.retain(|app| {
+        app.is_server_template()
+            && app.database_provider() == Some(provider)
+            && app.release.is_some()
+    });
+    Ok(found)
+}
+
+/// The server that a resource's variables name, if it is one of its provider. Its row stays locked against deletion.
+pub(super) async fn named_by(db: &impl Db, resource: &Resource) -> Result<Option<String>> {
+    let Some(name) = resource.database_service() else { return Ok(None) };
+    let query = format!(
+        "SELECT apps.name FROM apps JOIN providers ON providers.name = apps.meta ->> '{META_DATABASE_PROVIDER}' \
+         WHERE apps.name = $1 AND providers.id = $2::text::uuid AND apps.deleted_at IS NULL \
+           AND apps.meta ->> '{META_SYSTEM_APP}' = 'true' AND apps.meta ? '{META_DATABASE_SERVER}' \
+         FOR KEY SHARE OF apps"
+    );
+    let provider = rows::text_of(resource.provider.as_ref());
+    first(db, &query, params! { name, provider }, |row| rows::text(row, "name")).await
+}
+
+/// The server in the last record of a resource, even if it was removed.
+pub(crate) async fn of_resource(
+    db: &impl Db,
+    provider: &Provider,
+    external_id: &str,
+) -> Result<Option<String>> {
+    if external_id.contains('\0') {
+        return Ok(None);
+    }
+    let query = "SELECT server FROM resources WHERE provider_id = $1::text::uuid AND external_id = $2 \
+         ORDER BY deleted_at DESC LIMIT 1";
+    let provider = rows::text_of(provider.id.as_ref());
+    let found = first(db, query, params! { provider, external_id }, |row| {
+        Ok(row.try_get::<_, Option<String>>("server")?)
+    });
+    Ok(found.await?.flatten())
+}
+
+/// The resources on a server, without the removed ones.
+pub(crate) async fn resources(db: &impl Db, server: &str) -> Result<Vec<ResourceId>> {
+    let query = "SELECT id::text AS id FROM resources WHERE server = $1 AND deleted_at IS NULL ORDER BY created_at";
+    all(db, query, &[&server], |row| rows::parsed(row, "id")).await
+}
+
+/// The servers of the resources that these apps have. `None` selects all apps.
+pub(crate) async fn used_by(db: &impl Db, apps: Option<Vec<String>>) -> Result<Vec<String>> {
+    let query = "SELECT DISTINCT server FROM resources JOIN app_resources ON resource_id = resources.id \
+         WHERE server IS NOT NULL AND deleted_at IS NULL \
+           AND ($1::text[] IS NULL OR app_id = ANY($1::text[]::uuid[]))";
+    super::uncached::all(db, query, params! { apps }, |row| rows::text(row, "server")).await
+}
+
+/// The servers that have had a resource of this provider removed.
+pub(crate) async fn with_removed(db: &impl Db, provider: &Provider) -> Result<Vec<String>> {
+    let query = "SELECT DISTINCT server FROM resources \
+         WHERE provider_id = $1::text::uuid AND server IS NOT NULL AND deleted_at IS NOT NULL";
+    all(db, query, &[&rows::text_of(provider.id.as_ref())], |row| rows::text(row, "server")).await
+}
+
+const PLACED: &str = "SELECT providers.name AS provider, external_id, server FROM resources \
+     JOIN providers ON providers.id = provider_id WHERE server IS NOT NULL";
+
+/// All resources on the servers of teams.
+pub(crate) async fn placed(db: &impl Db) -> Result<Vec<Placed>> {
+    all(db, &format!("{PLACED} AND resources.deleted_at IS NULL"), &[], placed_from_row).await
+}
+
+/// The resources that were removed within `age`, and not restored.
+pub(crate) async fn recently_removed(db: &impl Db, age: Duration) -> Result<Vec<Placed>> {
+    let query = format!(
+        "{PLACED} AND resources.deleted_at > now() - make_interval(secs => $1) \
+         AND NOT EXISTS (SELECT 1 FROM resources AS live WHERE live.provider_id = resources.provider_id \
+           AND live.external_id = resources.external_id AND live.deleted_at IS NULL)"
+    );
+    all(db, &query, &[&age.as_secs_f64()], placed_from_row).await
+}
+
+fn placed_from_row(row: &kit_pg::Row) -> Result<Placed> {
+    Ok(Placed {
+        provider: rows::text(row, "provider")?,
+        external_id: rows::text(row, "external_id")?,
+        server: rows::text(row, "server")?,
+    })
+}
+
+/// Records that a server was chosen for a new database.
+pub(crate) async fn touch(change: &Change<'_>, server: &AppId) -> Result<()> {
+    let query = "UPDATE apps SET updated_at = now() WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&server.as_str()]).await
+}
+
+/// Whether a database may be on its way to a server: it was chosen within `recent`, or an operation of its provider, a
+/// restore or a provisioning request that has started before that is unfinished.
+pub(crate) async fn is_awaited(db: &impl Db, server: &AppId, recent: Duration) -> Result<bool> {
+    let query = format!(
+        "SELECT 1 FROM apps WHERE id = $1::text::uuid AND (updated_at > now() - make_interval(secs => $2) \
+           OR EXISTS (SELECT 1 FROM operations WHERE finished_at IS NULL AND operations.created_at <= apps.updated_at \
+             AND request ->> 'provider' = apps.meta ->> '{META_DATABASE_PROVIDER}') \
+           OR EXISTS (SELECT 1 FROM restores WHERE finished_at IS NULL AND restores.created_at <= apps.updated_at))"
+    );
+    exists(db, &query, params! { server.as_str(), recent.as_secs_f64() }).await
+}
+
+/// Marks a server for deletion. It moves to the team `default`, so that its own team can be deleted.
+pub(crate) async fn mark_removed(change: &Change<'_>, server: &AppId) -> Result<()> {
+    let query = format!(
+        "UPDATE apps SET team = 'default', meta = meta || jsonb_build_object('{META_DATABASE_REMOVED}', $2::text) \
+         WHERE id = $1::text::uuid"
+    );
+    let now = controller_api::Timestamp(chrono::Utc::now()).to_string();
+    execute(change.tx(), &query, params! { server.as_str(), now }).await
+}
