@@ -1,6 +1,7 @@
 //! The API of a provider, which creates and removes resources for apps.
 
 mod client;
+mod moves;
 
 use std::collections::BTreeMap;
 
@@ -10,6 +11,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub use self::client::ProviderClient;
+pub use self::moves::{Inventory, MoveStep, Setting, SettingScope};
 use crate::{Timestamp, is_default, nullable};
 
 /// The header that identifies a provisioning request. A provider that supports it returns the same resource when the

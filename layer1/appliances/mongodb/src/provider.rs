@@ -6,6 +6,7 @@ mod archive;
 mod directory;
 mod dump;
 mod load;
+mod moves;
 mod reset;
 mod restore;
 mod rotation;
@@ -17,8 +18,9 @@ use std::time::{Duration, Instant};
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, Description, DirectoryFormat, Output, Progress,
-    Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret, TunnelClient, failure,
+    ApiError, Connections, Creation, Database, Description, DirectoryFormat, Inventory, MoveStep,
+    Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret,
+    TunnelClient, failure,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -375,6 +377,10 @@ impl Provider for MongoDb {
         let (mut admin, database) = self.open(resource).await?;
         let _running = self.transfers.read().await;
         restore::run(self, &mut admin, &database, dump, progress).await
+    }
+
+    async fn move_step(&self, resource: &Provisioned, step: &MoveStep) -> Result<Inventory> {
+        self.run_move_step(resource, step).await
     }
 
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {

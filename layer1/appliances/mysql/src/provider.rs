@@ -4,6 +4,7 @@
 
 mod dump;
 mod load;
+mod moves;
 mod objects;
 mod reset;
 mod rewrite;
@@ -18,8 +19,8 @@ use std::time::Duration;
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, Description, Output, Progress, Provider,
-    Provisioned, RemovedResource, ResourceUsage, Result, Secret, TunnelClient, failure,
+    ApiError, Connections, Creation, Database, Description, Inventory, MoveStep, Output, Progress,
+    Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret, TunnelClient, failure,
 };
 use kit_tasks::{Running, Tasks};
 
@@ -326,6 +327,10 @@ impl Provider for Databases {
 
     async fn dump(&self, resource: &Provisioned, output: &mut Output) -> Result<()> {
         self.write_dump(&resource.id, output).await
+    }
+
+    async fn move_step(&self, resource: &Provisioned, step: &MoveStep) -> Result<Inventory> {
+        self.run_move_step(resource, step).await
     }
 
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {

@@ -87,6 +87,11 @@ impl RawRow {
         self.0.len()
     }
 
+    /// All values with their lengths, as the server sent them.
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.0
+    }
+
     /// `None` is NULL. Reading more values than the row has is an error.
     pub(crate) fn values(&self) -> impl Iterator<Item = Result<Option<&[u8]>, SqlError>> {
         let mut fields = Fields(&self.0);

@@ -141,7 +141,7 @@ fn one_line(text: &str) -> String {
 }
 
 /// The server's message without its detail, which would quote the app's rows.
-fn describe(error: &tokio_postgres::Error) -> String {
+pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
     error.as_db_error().map_or_else(|| error.to_string(), |error| error.message().to_owned())
 }
 
@@ -199,12 +199,12 @@ impl Target<'_> {
         Ok(sql::with_timeout(client.query(&query, &[])).await?.is_empty())
     }
 
-    async fn connect_admin(self, database: &str) -> Result<Client, SqlError> {
+    pub(crate) async fn connect_admin(self, database: &str) -> Result<Client, SqlError> {
         let options = format!("{SESSION_OPTIONS} -c search_path=pg_catalog");
         self.connect(database, (&self.connection.user, &self.connection.password), &options).await
     }
 
-    async fn connect_owner(
+    pub(crate) async fn connect_owner(
         self,
         database: &str,
         user: &str,

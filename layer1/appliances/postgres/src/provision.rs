@@ -4,8 +4,8 @@ use std::path::Path;
 
 pub use appliance_provider::Secret;
 use appliance_provider::{
-    Creation, Database, Description, DirectoryFormat, Output, Progress, Provider, Provisioned,
-    RemovedResource, ResourceUsage, Result, TunnelClient,
+    Creation, Database, Description, DirectoryFormat, Inventory, MoveStep, Output, Progress,
+    Provider, Provisioned, RemovedResource, ResourceUsage, Result, TunnelClient,
 };
 use kit_tasks::{Running, Tasks};
 use tokio_postgres::Client;
@@ -13,7 +13,7 @@ use tokio_postgres::Client;
 pub use crate::databases::Connection;
 use crate::databases::{self, ConnectionLimit};
 use crate::load::Target;
-use crate::{dumps, removed, retired, revocation};
+use crate::{dumps, moves, removed, retired, revocation};
 
 const PASSWORD: &str = "PGPASSWORD";
 
@@ -162,6 +162,10 @@ impl Provider for Provisioner {
 
     async fn load(&self, resource: &Provisioned, dump: &Path, clean: bool) -> Result<Vec<String>> {
         dumps::load(self.target(), &Database::from_resource(resource, PASSWORD)?, dump, clean).await
+    }
+
+    async fn move_step(&self, resource: &Provisioned, step: &MoveStep) -> Result<Inventory> {
+        moves::run(self.target(), &Database::from_resource(resource, PASSWORD)?, step).await
     }
 
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {

@@ -77,42 +77,11 @@ impl Rotation<'_> {
             REVOKE_DATABASES.replace("@role@", &role.to_string()),
         );
         let locked = force(self.target, &self.client, &lock).await?;
-        self.end_logins().await?;
-        self.end_sessions(&sessions).await?;
+        end_logins(&self.client).await?;
+        end_sessions(&self.client, &sessions).await?;
         let had_objects = self.disown_foreign_objects().await?;
         let now = rows(&self.client, &versions, &[]).await?;
         Ok(!had_objects && now.first().map(|row| row.get(0)) == locked)
-    }
-
-    /// The server reads a password at the start of a login, and the client can delay the rest. Until the login is
-    /// complete, its process is listed only in `pg_locks`, without its role.
-    async fn end_logins(&self) -> Result<()> {
-        let logins = "SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND pid IS NOT NULL \
-             AND ($1::int[] IS NULL OR pid = ANY ($1)) EXCEPT SELECT pid FROM pg_stat_activity";
-        let (mut waiting, started) = (None::<Vec<i32>>, Instant::now());
-        loop {
-            let found = rows(&self.client, logins, &[&waiting]).await?;
-            if found.is_empty() {
-                return Ok(());
-            }
-            waiting = Some(found.iter().map(|row| row.get(0)).collect());
-            if started.elapsed() > LOGIN_GRACE {
-                let end = "SELECT pg_terminate_backend(unnest($1::int[]))";
-                rows(&self.client, end, &[&waiting]).await?;
-            }
-            pause(started).await?;
-        }
-    }
-
-    /// Terminates the sessions that match a condition now, and waits until they are gone.
-    async fn end_sessions(&self, condition: &str) -> Result<()> {
-        let ended = rows(&self.client, &terminate(condition), &[]).await?;
-        let pids: Vec<i32> = ended.iter().map(|row| row.get(0)).collect();
-        let (left, started) = ("SELECT FROM pg_stat_activity WHERE pid = ANY ($1)", Instant::now());
-        while !rows(&self.client, left, &[&pids]).await?.is_empty() {
-            pause(started).await?;
-        }
-        Ok(())
     }
 
     /// Gives the role's objects in the databases of others to a role without privileges, so that nobody loses data or
@@ -131,7 +100,7 @@ impl Rotation<'_> {
                 let (end, reassign) = (terminate(&sessions), reassign(self.role, &heir));
                 let statements = format!("CREATE ROLE {heir}; {reassign}; {end}");
                 force(self.target, &self.enter(name).await?, &statements).await?;
-                self.end_sessions(&sessions).await
+                end_sessions(&self.client, &sessions).await
             };
             disowned.await.map_err(|error| {
                 ApiError::service_unavailable(format!(
@@ -185,8 +154,39 @@ impl Rotation<'_> {
     }
 }
 
+/// The server reads a password at the start of a login, and the client can delay the rest. Until the login is
+/// complete, its process is listed only in `pg_locks`, without its role.
+pub(crate) async fn end_logins(client: &Client) -> Result<()> {
+    let logins = "SELECT pid FROM pg_locks WHERE locktype = 'virtualxid' AND pid IS NOT NULL \
+         AND ($1::int[] IS NULL OR pid = ANY ($1)) EXCEPT SELECT pid FROM pg_stat_activity";
+    let (mut waiting, started) = (None::<Vec<i32>>, Instant::now());
+    loop {
+        let found = rows(client, logins, &[&waiting]).await?;
+        if found.is_empty() {
+            return Ok(());
+        }
+        waiting = Some(found.iter().map(|row| row.get(0)).collect());
+        if started.elapsed() > LOGIN_GRACE {
+            let end = "SELECT pg_terminate_backend(unnest($1::int[]))";
+            rows(client, end, &[&waiting]).await?;
+        }
+        pause(started).await?;
+    }
+}
+
+/// Terminates the sessions that match a condition now, and waits until they are gone.
+pub(crate) async fn end_sessions(client: &Client, condition: &str) -> Result<()> {
+    let ended = rows(client, &terminate(condition), &[]).await?;
+    let pids: Vec<i32> = ended.iter().map(|row| row.get(0)).collect();
+    let (left, started) = ("SELECT FROM pg_stat_activity WHERE pid = ANY ($1)", Instant::now());
+    while !rows(client, left, &[&pids]).await?.is_empty() {
+        pause(started).await?;
+    }
+    Ok(())
+}
+
 /// A query that terminates the sessions of apps that match a condition, and returns their process IDs.
-fn terminate(condition: &str) -> String {
+pub(crate) fn terminate(condition: &str) -> String {
     format!(
         "SELECT pid, pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE ({condition}) AND usesysid NOT IN (SELECT oid FROM pg_roles WHERE rolsuper)"

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod checksum;
 mod config;
 pub mod conformance;
 mod database;
@@ -17,8 +18,10 @@ use std::path::Path;
 
 pub use accounts::{Account, AccountError};
 pub use appliance_api::provider::{
-    Connections, Description, Provisioned, RemovedResource, ResourceUsage, TunnelClient,
+    Connections, Description, Inventory, MoveStep, Provisioned, RemovedResource, ResourceUsage,
+    TunnelClient,
 };
+pub use checksum::Checksum;
 pub use config::Config;
 pub use database::{Creation, Database, Secret, variable};
 pub use env::{ConfigError, ENV, Env};
@@ -126,6 +129,15 @@ pub trait Provider: Send + Sync + 'static {
     /// It must work for a resource that is read-only because of a full disk. After an error, a part of the data may be
     /// left.
     fn reset(&self, resource: &Provisioned) -> impl Future<Output = Result<Vec<String>>> + Send;
+
+    /// Carries out one step of a move between servers. A step that only reads is cancelled if the client disconnects.
+    fn move_step(
+        &self,
+        _resource: &Provisioned,
+        _step: &MoveStep,
+    ) -> impl Future<Output = Result<Inventory>> + Send {
+        async { Err(ApiError::validation_plain("this engine cannot move a database")) }
+    }
 
     /// Periodic work, such as deleting what an interrupted restore left. It runs at the start and every hour.
     fn maintain(&self) -> impl Future<Output = Result<()>> + Send {

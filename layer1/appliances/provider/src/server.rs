@@ -24,7 +24,7 @@ use crate::spool::Spool;
 use crate::transfer::{Sink, disconnected, respond};
 use crate::unpack::unpack;
 use crate::{
-    ApiError, Config, Creation, Database, Description, Output, Provider, Provisioned,
+    ApiError, Config, Creation, Database, Description, MoveStep, Output, Provider, Provisioned,
     RemovedResource, ResourceUsage, Result, Secret,
 };
 
@@ -74,6 +74,7 @@ pub async fn start<P: Provider>(
         .route("/load", post(load::<P, false>))
         .route("/load/clean", post(load::<P, true>))
         .route("/copy", post(copy::<P>))
+        .route("/move", post(move_step::<P>))
         .route("/reset", post(reset::<P>));
     let router = Router::new()
         .nest(P::PATH, below)
@@ -370,6 +371,23 @@ async fn copy<P: Provider>(
         progress.set("restoring");
         output.warnings.extend(server.provider.restore(&resource, dump.path(), &progress).await?);
         Ok(output.warnings)
+    }))
+}
+
+async fn move_step<P: Provider>(
+    State(server): Shared<P>,
+    Target(resource): Target,
+    Json(step): Json<MoveStep>,
+) -> Result<Response> {
+    let claim = if step.is_read_only() { None } else { Some(server.claim(&resource.id)?) };
+    Ok(respond(&server.tasks.clone(), |frames, _| async move {
+        let inventory = tokio::select! {
+            done = server.provider.move_step(&resource, &step) => done?,
+            () = frames.closed(), if step.is_read_only() => return Err(disconnected()),
+        };
+        drop(claim);
+        let json = serde_json::to_vec(&inventory).map_err(|error| ApiError::internal(&error))?;
+        Output::new(Sink::Client(frames)).write(json.into()).await.map(|()| Vec::new())
     }))
 }
 

@@ -5,11 +5,15 @@ use std::time::Duration;
 use http::{HeaderName, Method};
 use kit_http::{Client, ClientError, Ignored, Request, encode_component};
 
-use super::{Description, Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage};
-use crate::transfer::Transfer;
+use super::{
+    Description, Inventory, MoveStep, Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage,
+};
+use crate::transfer::{Event, Transfer};
 
 /// A provider may have to download or start a server.
 const SLOW: Duration = Duration::from_secs(320);
+/// The limit for an encoded [`Inventory`].
+const MAX_INVENTORY: usize = 32 << 20;
 
 /// A client of one provider. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -97,6 +101,27 @@ impl ProviderClient {
     /// Deletes all data of the resource.
     pub async fn reset(&self, resource: &Provisioned) -> Result<Transfer, ClientError> {
         Transfer::start(&self.http, self.request(Method::POST, "reset", resource)?).await
+    }
+
+    pub async fn move_step(
+        &self,
+        resource: &Provisioned,
+        step: &MoveStep,
+    ) -> Result<Inventory, ClientError> {
+        let request = self.request(Method::POST, "move", resource)?.json(step)?;
+        let (mut transfer, mut json) = (Transfer::start(&self.http, request).await?, Vec::new());
+        let url = self.url("move", None);
+        loop {
+            match transfer.next_event().await? {
+                Event::Data(data) if json.len() + data.len() > MAX_INVENTORY => {
+                    return Err(ClientError::TooLarge { url, limit: MAX_INVENTORY });
+                }
+                Event::Data(data) => json.extend_from_slice(&data),
+                Event::Progress(_) => {}
+                Event::Done { .. } => break,
+            }
+        }
+        serde_json::from_slice(&json).map_err(|source| ClientError::Decode { url, source })
     }
 
     fn request(

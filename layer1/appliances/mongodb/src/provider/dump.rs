@@ -67,7 +67,7 @@ async fn snapshot_time(admin: &mut Connection) -> Result<Value> {
     Ok(admin.run(RECORDS_DATABASE, find).await?["cursor"]["atClusterTime"].clone())
 }
 
-async fn describe(admin: &mut Connection, database: &str) -> Result<Vec<Collection>> {
+pub(super) async fn describe(admin: &mut Connection, database: &str) -> Result<Vec<Collection>> {
     let mut collections = restore::list(admin, database).await?;
     collections
         .retain(|collection| !collection.is_internal() && !collection.name.starts_with(STAGED));

@@ -54,7 +54,10 @@ impl MongoDb {
 }
 
 /// Ends the user's transactions, cursors and running operations on one member.
-async fn end_operations(member: &mut Connection, database: &Database) -> Result<(), wire::Error> {
+pub(super) async fn end_operations(
+    member: &mut Connection,
+    database: &Database,
+) -> Result<(), wire::Error> {
     let user = json!({"user": database.user, "db": database.name});
     member.admin(json!({"killAllSessions": [user]})).await?;
     let running = member.admin(json!({"currentOp": 1, "effectiveUsers": user})).await?;

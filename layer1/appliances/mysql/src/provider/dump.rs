@@ -57,18 +57,21 @@ impl Databases {
         Database { user, password, name: name.to_owned() }
     }
 
+    /// A session with privileges on this database only, which works while the app is locked out.
+    pub(super) async fn reader(&self, name: &str) -> Result<Connection> {
+        let dumper = self.dumper(name);
+        if let Ok(session) = self.log_in(&dumper).await {
+            return Ok(session);
+        }
+        // The platform's password, from which this one is derived, may have changed.
+        create_user(&mut self.connect().await?, &dumper, 0).await?;
+        self.log_in(&dumper).await
+    }
+
     pub(super) async fn write_dump(&self, id: &str, output: &mut Output) -> Result<()> {
         let (_, name) = Database::parse_id(id)?;
         let restores = self.count_restores(id).await?;
-        let dumper = self.dumper(&name);
-        let mut session = match self.log_in(&dumper).await {
-            Ok(session) => session,
-            // The platform's password, from which this one is derived, may have changed.
-            Err(_) => {
-                create_user(&mut self.connect().await?, &dumper, 0).await?;
-                self.log_in(&dumper).await?
-            }
-        };
+        let mut session = self.reader(&name).await?;
         session.execute(DUMP_SETTINGS).await?;
         let version = session.row("SELECT @@version").await?.at(0).to_owned();
         let Defaults { collation, comment } = Defaults::read(&mut session, &name).await?;

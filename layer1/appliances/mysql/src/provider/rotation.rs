@@ -130,7 +130,7 @@ async fn objects(server: &mut Connection, user: &str, name: &str) -> Result<Vec<
 }
 
 /// Kills the sessions that match a condition now, except the platform's, and waits until they are gone.
-async fn end_sessions(server: &mut Connection, condition: &str) -> Result<()> {
+pub(super) async fn end_sessions(server: &mut Connection, condition: &str) -> Result<()> {
     let list = format!(
         "SELECT id FROM information_schema.processlist WHERE ({condition}) AND user NOT LIKE '{ADMIN}%'"
     );
