@@ -5,6 +5,7 @@ mod architecture;
 mod databases;
 mod master_keys;
 pub(super) mod resources;
+mod servers;
 pub(super) mod settings;
 mod volumes;
 

@@ -1,5 +1,7 @@
 //! The list of the resources that their providers dumped into a backup.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{Backup, BackupError, describe_database};
@@ -17,6 +19,9 @@ pub struct ResourceEntry {
     pub provider: String,
     /// The names of the apps that use it.
     pub apps: Vec<String>,
+    /// The settings of a PostgreSQL database's role, which its dump lacks.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub role_settings: BTreeMap<String, String>,
     /// Why it could not be dumped. Its entry is missing or incomplete then.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

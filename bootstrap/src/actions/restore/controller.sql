@@ -66,7 +66,10 @@ UPDATE deployments SET status = 'failed', finished_at = now()
     WHERE finished_at IS NULL AND app_id IN (SELECT id FROM platform);
 UPDATE scale_requests SET state = 'cancelled'
     WHERE state = 'pending' AND app_id IN (SELECT id FROM platform);
-DELETE FROM formations WHERE app_id IN (SELECT id FROM platform);
+-- A database's own servers start with the release that served last, so that they keep their limits.
+DELETE FROM formations WHERE app_id IN (SELECT id FROM apps JOIN platform USING (id) WHERE NOT meta ? 'flynn-database-of');
+UPDATE formations SET deleted_at = now(), updated_at = now(), processes = NULL, tags = NULL
+    WHERE app_id IN (SELECT id FROM platform);
 UPDATE apps SET release_id = NULL, processes = '{}', tags = '{}' WHERE id IN (SELECT id FROM platform);
 
 -- The original may still be running, and retention must not take its backups for this cluster's. Single apps can

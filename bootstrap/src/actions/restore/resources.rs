@@ -5,14 +5,18 @@
 use std::collections::BTreeMap;
 use std::io::Read as _;
 
-use appliance_api::provider::{ProviderClient, Provisioned, RecreateRequest};
+use appliance_api::provider::{
+    Description, Inventory, MoveStep, ProviderClient, Provisioned, RecreateRequest, Setting,
+    SettingScope,
+};
 use bytes::Bytes;
-use controller_api::{Client, META_PROVIDER, ProviderStatus};
+use controller_api::{App, Client, META_PROVIDER, ProviderStatus, server_provider_url};
 use futures_util::Stream;
 use kit_backup::{Backup, ResourceEntry};
 use kit_diagnostics::with_causes;
 
 use super::super::controller::client;
+use super::servers::{self, Servers};
 use super::{ActionError, CHUNK_SIZE, Context, call};
 use crate::backup::{PendingResource, RESTORE_RESOURCES, ResourceRestore, RestoreProblems};
 
@@ -26,6 +30,8 @@ pub(in crate::actions) async fn run(context: &mut Context<'_>) -> Result<(), Act
 }
 
 async fn restore_all(controller: &Client, context: &mut Context<'_>) -> Result<(), ActionError> {
+    let servers = Servers::list(controller).await?;
+    RestoreProblems::note(context.record, "servers", servers.delete_unused(controller).await)?;
     let mut state = ResourceRestore::read(context.record)?;
     if state.pending.is_empty() {
         return Ok(());
@@ -39,11 +45,16 @@ async fn restore_all(controller: &Client, context: &mut Context<'_>) -> Result<(
     let (mut engines, mut at) = (BTreeMap::new(), 0);
     while let Some(pending) = state.pending.get(at) {
         let provider = pending.entry.provider.clone();
-        if !engines.contains_key(&provider) {
-            let engine = Engine::start(&provider, controller, context).await;
-            engines.insert(provider.clone(), engine.map_err(|error| with_causes(&error)));
+        let server = servers.of(&pending.entry.id);
+        let key = (provider.clone(), server.map(|app| app.name.as_str()));
+        if !engines.contains_key(&key) {
+            let engine = match server {
+                Some(server) => Engine::start_server(&provider, server, controller, context).await,
+                None => Engine::start(&provider, controller, context).await,
+            };
+            engines.insert(key.clone(), engine.map_err(|error| with_causes(&error)));
         }
-        let restored = match &engines[&provider] {
+        let restored = match &engines[&key] {
             Ok(Some(engine)) => {
                 let restored = engine.restore(at, &mut state, controller, backup, context).await;
                 restored.map_err(|error| with_causes(&error))
@@ -107,6 +118,25 @@ impl Engine {
             return Ok(None);
         }
         let status = controller.start_provider(name).await.map_err(failed())?;
+        let http = context.http(&url).await.map_err(failed())?;
+        Ok(Some(Self { client: ProviderClient::new(http, &url), status }))
+    }
+
+    /// The provider beside a team's server.
+    async fn start_server(
+        provider: &str,
+        server: &App,
+        controller: &Client,
+        context: &Context<'_>,
+    ) -> Result<Option<Self>, ActionError> {
+        let failed = || call(format!("querying provider {provider}"));
+        let mut status = controller.provider_status(provider).await.map_err(failed())?;
+        if let Some(reason) = status.unavailable {
+            return Err(ActionError::Skipped(reason));
+        }
+        status.description = Description::builtin(provider);
+        servers::start(controller, server).await?;
+        let url = server_provider_url(&server.name);
         let http = context.http(&url).await.map_err(failed())?;
         Ok(Some(Self { client: ProviderClient::new(http, &url), status }))
     }
@@ -180,7 +210,31 @@ impl Engine {
             }
             Err(error) => return Err(call(format!("loading {}", entry.entry()))(error)),
         }
+        problems.warnings.extend(self.restore_settings(&locked, entry).await?);
         Ok(true)
+    }
+
+    /// Returns a warning if a setting is not valid on this server.
+    async fn restore_settings(
+        &self,
+        resource: &Provisioned,
+        entry: &ResourceEntry,
+    ) -> Result<Option<String>, ActionError> {
+        if entry.role_settings.is_empty() {
+            return Ok(None);
+        }
+        let settings = entry.role_settings.clone().into_iter();
+        let settings =
+            settings.map(|(name, value)| Setting { scope: SettingScope::Role, name, value });
+        let step =
+            MoveStep::Finish(Inventory { settings: settings.collect(), ..Inventory::default() });
+        match self.client.move_step(resource, &step).await {
+            Ok(_) => Ok(None),
+            Err(error) if error.api_code() == Some(kit_http::ErrorCode::Validation) => {
+                Ok(Some(format!("{entry}: not all settings of its role were restored: {error}")))
+            }
+            Err(error) => Err(call("restoring the settings of its role")(error)),
+        }
     }
 
     async fn recreate(&self, resource: Provisioned) -> Result<(), ActionError> {

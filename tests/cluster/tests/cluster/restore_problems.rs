@@ -11,10 +11,14 @@ fn a_restore_reports_problems_by_app() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.tar");
     on_platform("problems", async |platform| {
-        for app in ["stale", "unreachable"] {
+        let shared = ["--server", "postgres"];
+        for (app, options) in
+            [("stale", &shared[..]), ("unreachable", &shared[..]), ("own", &[][..])]
+        {
             platform.flynn(&["create", "--remote", "", app])?;
-            platform.flynn(&["-a", app, "resource", "add", "postgres"])?;
+            platform.flynn(&[&["-a", app, "resource", "add", "postgres"], options].concat())?;
         }
+        platform.sql("own", STALE)?;
         platform.sql("stale", STALE)?;
         // Nobody can connect to the database after this, so it cannot be dumped.
         let name = platform.sql("unreachable", "SELECT quote_ident(current_database())")?;
@@ -35,6 +39,7 @@ fn a_restore_reports_problems_by_app() {
         for expected in [
             "bootstrapping complete",
             "warning: the database of app stale: restored as NOT VALID: ALTER TABLE public.offers",
+            "warning: the database of app own (postgres): restored as NOT VALID",
             "the database of app unreachable is empty, because its backup failed",
         ] {
             ensure!(output.contains(expected), "{expected:?} is missing: {output}");

@@ -109,6 +109,7 @@ fn write_backup(path: &std::path::Path) -> (Backup, Vec<ResourceEntry>) {
             provider: provider.to_owned(),
             apps: vec![name.to_owned()],
             error,
+            ..ResourceEntry::default()
         };
         writer.add(&entry.entry(), name.as_bytes()).unwrap();
         entries.push(entry);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use appliance_api::provider::ProviderClient;
+use appliance_api::provider::{MoveStep, ProviderClient, SettingScope};
 use appliance_api::transfer::Event;
 use controller_api::{Provider, Resource};
 use flate2::Compression;
@@ -84,8 +84,14 @@ pub(super) async fn write(
                 entries.push(removed(entry));
                 continue;
             };
-            let idle = controller.config().dump_idle_timeout;
-            match copy(&client, &resource, &entry.entry(), idle, writer, outlet).await? {
+            let copied = match locate(controller, &provider, &resource, &mut entry).await {
+                Ok(client) => {
+                    let idle = controller.config().dump_idle_timeout;
+                    copy(&client, &resource, &entry.entry(), idle, writer, outlet).await?
+                }
+                Err(error) => Err(error),
+            };
+            match copied {
                 Ok(warnings) => {
                     summary.warnings.extend(warnings.iter().map(|text| format!("{entry}: {text}")))
                 }
@@ -130,6 +136,29 @@ async fn list(
         all.push((resource, entry));
     }
     Ok(all)
+}
+
+/// Returns the provider that has the resource. For PostgreSQL on a team's server, it adds the role's settings to `entry`.
+async fn locate(
+    controller: &Controller,
+    provider: &Provider,
+    resource: &Resource,
+    entry: &mut ResourceEntry,
+) -> Result<ProviderClient, String> {
+    let client = provisioning::client_of(controller, provider, &resource.external_id).await;
+    let client = client.map_err(|error| error.message().to_owned())?;
+    let server = resource.database_service().unwrap_or_default();
+    if provider.name != DATABASE || !server.starts_with("postgres-") {
+        return Ok(client);
+    }
+    let (resource, timeout) = (resource.provisioned(), controller.config().dump_idle_timeout);
+    let inventory =
+        tokio::time::timeout(timeout, client.move_step(&resource, &MoveStep::Inspect)).await;
+    let inventory = inventory.map_err(|_| "timed out reading its settings".to_owned())?;
+    let settings = inventory.map_err(|error| provisioning::reason(&error))?.settings.into_iter();
+    let of_role = settings.filter(|setting| setting.scope == SettingScope::Role);
+    entry.role_settings = of_role.map(|setting| (setting.name, setting.value)).collect();
+    Ok(client)
 }
 
 /// `None` if the resource was removed.
