@@ -275,7 +275,7 @@ fn postgres_backup() -> AppSpec {
     AppSpec {
         // The primary has one replication slot for it.
         strategy: Strategy::OneDownOneUp,
-        env: with_proxy(vec![("PGPASSWORD", made("pg-password", "Data"))]),
+        env: with_proxy(vec![("PGPASSWORD", made("pg-password", "Data")), component_key()]),
         processes: vec![process("backup", Count::Jobs { singleton: 0, cluster: 0 }, backup)],
         ..app("postgres-backup", "postgres")
     }

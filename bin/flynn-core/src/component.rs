@@ -35,6 +35,8 @@ enum Component {
     PostgresApi,
     /// Continuous backup of all databases. Configured by environment variables.
     PostgresBackup,
+    /// Replay a continuous backup from standard input, and print the result and the dump.
+    PostgresReplay,
     /// Load the databases of a cluster backup from standard input, and print a report as JSON.
     PostgresLoad {
         /// The platform's own databases. With these, all existing databases are dropped first.
@@ -97,6 +99,12 @@ pub(crate) async fn start(arguments: Arguments, tasks: &Tasks) -> anyhow::Result
         Component::PostgresBackup => {
             let running = backup::start(backup::Config::from_env(env)?, tasks).await;
             ("postgres-backup", running.context("cannot start the database's backup")?)
+        }
+        Component::PostgresReplay => {
+            let dir = std::path::Path::new("/data/replay");
+            let served = backup::serve_replay(tasks, dir, tokio::io::stdin(), tokio::io::stdout());
+            served.await.context("cannot replay the backup")?;
+            return Ok(None);
         }
         Component::PostgresLoad { platform } => {
             let connection = provision::Config::from_env(env)?.connection;

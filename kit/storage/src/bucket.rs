@@ -49,7 +49,7 @@ const ENDPOINT: &str = "AWS_ENDPOINT_URL";
 pub const BUCKET_VARIABLES: [&str; 5] = [KEY, SECRET, TOKEN, REGION, ENDPOINT];
 
 /// A prefix in a bucket, with the account for it.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Bucket {
     bucket: rusty_s3::Bucket,
     account: Credentials,
@@ -104,6 +104,10 @@ impl Bucket {
     /// Gives up sooner, for callers that somebody is waiting for.
     pub fn with_attempts(self, attempts: u32) -> Self {
         Self { attempts, ..self }
+    }
+
+    pub(super) fn subdirectory(&self, name: &str) -> Self {
+        Self { prefix: format!("{}{name}/", self.prefix), ..self.clone() }
     }
 
     #[cfg(feature = "test-server")]

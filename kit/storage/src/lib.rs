@@ -53,6 +53,22 @@ impl Storage {
         })
     }
 
+    /// The storage in the directory `name` of this one. A local directory is created if it is missing.
+    pub fn subdirectory(&self, name: &str) -> Result<Self, StorageError> {
+        match self {
+            Self::Bucket(bucket) => Ok(Self::Bucket(Box::new(bucket.subdirectory(name)))),
+            Self::Folder(folder) => {
+                let path = folder.join(name);
+                match fs::create_dir(&path) {
+                    Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+                        Err(file_error("create", &path)(error))
+                    }
+                    Ok(()) | Err(_) => Ok(Self::Folder(path)),
+                }
+            }
+        }
+    }
+
     /// Stores a copy of `file`, in place of an earlier one of that name.
     pub async fn store(&self, name: &str, file: &Path) -> Result<(), StorageError> {
         match self {

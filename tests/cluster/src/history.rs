@@ -41,6 +41,8 @@ struct Write {
 #[derive(Debug)]
 struct Shared {
     config: Config,
+    /// The service of the database's servers.
+    service: String,
     started: Instant,
     /// In the order of their acknowledgements.
     writes: Mutex<Vec<Write>>,
@@ -63,7 +65,9 @@ impl History {
         let mut config = Config::new();
         config.user(variable("PGUSER")?.trim()).password(variable("PGPASSWORD")?.trim());
         config.dbname(variable("PGDATABASE")?.trim());
-        let shared = Arc::new(Shared { config, started: Instant::now(), writes: Mutex::default() });
+        let service = variable("FLYNN_POSTGRES")?.trim().to_owned();
+        let shared =
+            Arc::new(Shared { config, service, started: Instant::now(), writes: Mutex::default() });
         let mut history =
             Self { app: app.to_owned(), shared, clients: 0, stop: watch::Sender::new(()) };
         history.add_client(&platform.node)?;
@@ -119,7 +123,7 @@ impl Shared {
     async fn write_on_one_connection(&self, id: &mut u64) -> anyhow::Result<()> {
         let discoverd = Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
         let leader =
-            timeout(TIMEOUT, discoverd.leader("postgres")).await??.context("no primary")?;
+            timeout(TIMEOUT, discoverd.leader(&self.service)).await??.context("no primary")?;
         let mut config = self.config.clone();
         config.host(leader.host().context("no address")?);
         let (client, connection) = timeout(TIMEOUT, config.connect(NoTls)).await??;

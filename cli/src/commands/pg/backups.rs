@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use controller_api::{DatabaseBackups, JobState, Mount, Release};
+use controller_api::{BaseBackup, DatabaseBackups, JobState, Mount, Release, RestoreDrill};
 use kit_backup::age::Identity;
 use kit_ids::ReleaseId;
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Storage};
@@ -118,37 +118,66 @@ async fn show(controller: &Controller, json: bool, context: &mut Context<'_>) ->
     require_enabled(controller).await?;
     let backups = controller.database_backups(PROVIDER).await?;
     if json { context.json(&backups) } else { context.print(&text(&backups)) }?;
+    let of_servers = backups.server_failures();
     let drill =
         backups.drill.and_then(|drill| drill.error).map(|why| format!("restore drill: {why}"));
-    let problems: Vec<_> = backups.problems.into_iter().chain(drill).collect();
+    let problems: Vec<_> = backups.problems.into_iter().chain(drill).chain(of_servers).collect();
     if problems.is_empty() { Ok(()) } else { Err(Error::msg(problems.join("\n"))) }
 }
 
 fn text(backups: &DatabaseBackups) -> String {
-    let time = |time: DateTime<Utc>| time.format("%Y-%m-%d %H:%M:%S UTC").to_string();
-    let size = |bytes: u64| format_size(i64::try_from(bytes).unwrap_or(i64::MAX));
     let mut table = Table::with_header(&["BASE BACKUP", "SIZE"]);
     for base in &backups.bases {
-        // Rounded up, so that the time can be restored as it is shown.
-        table.row([time(base.finished_at.0 + TimeDelta::seconds(1)), size(base.bytes)]);
+        table.row([restorable_from(base), size(base.bytes)]);
     }
     let bases =
         if backups.bases.is_empty() { "No base backup yet.\n".to_owned() } else { table.render() };
     let until = backups.archived_until.map(|until| format!(", up to {}", time(until.0)));
-    let drill = backups.drill.as_ref().map_or("none yet".to_owned(), |drill| match drill.error {
-        Some(_) => format!("{}, failed", time(drill.at.0)),
-        None => format!(
-            "{}, {} databases read in {} s",
-            time(drill.at.0),
-            drill.databases,
-            drill.seconds
-        ),
-    });
     let (wal, until) = (size(backups.wal_bytes), until.unwrap_or_default());
     let encryption = if backups.encrypted { "on" } else { "off" };
-    format!(
+    let drill = drill_text(backups.drill.as_ref());
+    let shared = format!(
         "{bases}WAL archive: {wal}{until}\nEncryption: {encryption}\nLast restore drill: {drill}\n"
-    )
+    );
+    if backups.servers.is_empty() {
+        return shared;
+    }
+    let mut table =
+        Table::with_header(&["SERVER", "VERSION", "FROM", "UP TO", "SIZE", "LAST RESTORE DRILL"]);
+    for server in &backups.servers {
+        let bytes = server.bases.iter().map(|base| base.bytes).sum::<u64>() + server.wal_bytes;
+        table.row([
+            server.name.clone(),
+            server.version.clone(),
+            server.bases.first().map(restorable_from).unwrap_or_default(),
+            server.archived_until.map(|until| time(until.0)).unwrap_or_default(),
+            size(bytes),
+            drill_text(server.drill.as_ref()),
+        ]);
+    }
+    format!("The platform's server:\n{shared}\nThe servers of teams:\n{}", table.render())
+}
+
+fn time(time: DateTime<Utc>) -> String {
+    time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
+}
+
+fn size(bytes: u64) -> String {
+    format_size(i64::try_from(bytes).unwrap_or(i64::MAX))
+}
+
+/// It is rounded up, so that the time can be restored as it is shown.
+fn restorable_from(base: &BaseBackup) -> String {
+    time(base.finished_at.0 + TimeDelta::seconds(1))
+}
+
+fn drill_text(drill: Option<&RestoreDrill>) -> String {
+    let Some(drill) = drill else { return "none yet".to_owned() };
+    let at = time(drill.at.0);
+    match drill.error {
+        Some(_) => format!("{at}, failed"),
+        None => format!("{at}, {} databases read in {} s", drill.databases, drill.seconds),
+    }
 }
 
 /// The value of [`KEYS`] for a key file.

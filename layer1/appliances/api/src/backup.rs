@@ -24,6 +24,52 @@ pub struct DatabaseBackups {
     /// Whether new files are encrypted.
     #[serde(skip_serializing_if = "crate::is_default")]
     pub encrypted: bool,
+    /// The servers of teams. The other fields describe the platform's server.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub servers: Vec<ServerBackups>,
+}
+
+impl DatabaseBackups {
+    /// The errors and failed drills of the teams' servers, each with the server's name.
+    pub fn server_failures(&self) -> Vec<String> {
+        let mut failures = Vec::new();
+        for ServerBackups { name, problems, drill, .. } in &self.servers {
+            let drill = drill.as_ref().and_then(|drill| drill.error.as_ref());
+            failures.extend(problems.iter().map(|problem| format!("server {name}: {problem}")));
+            failures.extend(drill.map(|error| format!("server {name}: restore drill: {error}")));
+        }
+        failures
+    }
+
+    /// The backups of one team's server, which are empty if it is not listed.
+    #[must_use]
+    pub fn of_server(self, name: &str) -> Self {
+        let found = self.servers.into_iter().find(|server| server.name == name);
+        let ServerBackups { bases, wal_bytes, archived_until, drill, problems, .. } =
+            found.unwrap_or_default();
+        let (encrypted, servers) = (self.encrypted, Vec::new());
+        Self { bases, wal_bytes, archived_until, drill, problems, encrypted, servers }
+    }
+}
+
+/// The state of the continuous backup of a team's server.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ServerBackups {
+    /// The server's name, which is also its directory in the storage.
+    pub name: String,
+    /// The major version of PostgreSQL that can read its files.
+    pub version: String,
+    /// The base backups, the oldest first.
+    pub bases: Vec<BaseBackup>,
+    /// The size of the WAL archive, up to ten minutes ago.
+    pub wal_bytes: u64,
+    /// Every write before this time is in the WAL archive.
+    pub archived_until: Option<Timestamp>,
+    /// The last restore drill.
+    pub drill: Option<RestoreDrill>,
+    /// The errors that currently affect its backups.
+    pub problems: Vec<String>,
 }
 
 /// A copy of all databases' files.

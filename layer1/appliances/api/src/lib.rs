@@ -10,6 +10,7 @@ pub mod transfer;
 
 pub use backup::{
     BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, RestoreDrill,
+    ServerBackups,
 };
 pub use cluster::{DatabaseChange, DatabaseCluster, DatabaseServer};
 pub use host_api::Timestamp;

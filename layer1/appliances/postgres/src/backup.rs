@@ -1,6 +1,6 @@
 //! Continuous backup of all databases, and restores at a point in time: the service `postgres-backup`.
 //!
-//! It is a client of the primary and keeps no state but the files in its storage. So the database servers need no
+//! It is a client of each server's primary and keeps no state but the files in its storage. So the database servers need no
 //! settings for it, and never wait for it.
 
 mod archiver;
@@ -8,15 +8,16 @@ mod catalog;
 mod context;
 mod dumps;
 mod encryption;
+mod past_server;
 mod recovery;
+mod replay_job;
 mod schedule;
+mod servers;
 mod teams;
 
 use std::sync::Arc;
 
-use appliance_api::{
-    BaseBackup, DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Timestamp,
-};
+use appliance_api::{DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, Timestamp};
 use axum::Router;
 use axum::extract::{Extension, Path, State};
 use axum::routing::{get, post};
@@ -28,7 +29,10 @@ use tokio::net::TcpListener;
 
 use self::context::Context;
 pub use self::context::{BackupError, Config};
+pub use self::replay_job::serve as serve_replay;
+use self::servers::Servers;
 use self::teams::Teams;
+use crate::databases::{Connection, Secret};
 
 /// How many restores may wait, and how many results are kept.
 const RESTORES: usize = 16;
@@ -38,52 +42,85 @@ struct Requester {
     /// Older controllers send none.
     #[serde(default)]
     team: String,
+    /// The server that had the database. By default it is the platform's.
+    #[serde(default)]
+    server: String,
 }
 
 /// Starts the service. It listens even if the database or the storage is not available, and reports that.
 pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, BackupError> {
     let listener = TcpListener::bind(config.listen).await?;
     let node = tasks.child("postgres-backup");
-    let context = Arc::new(Context::new(config, node.clone())?);
-    node.spawn("archiver", archiver::run(context.clone()));
-    node.spawn_until_stop("schedule", schedule::run(context.clone()));
+    let platform = Arc::new(Context::new(config, None, node.clone())?);
+    spawn_tasks(&platform);
+    let servers = Arc::new(Servers::new(platform));
+    node.spawn_until_stop("servers", servers.clone().run());
     let router = Router::new()
         .route("/backups", get(backups))
         .route("/restores", post(begin_restore))
         .route("/restores/{id}", get(restore))
         .layer(Extension(Teams::new()))
-        .with_state(context);
+        .with_state(servers);
     let Running { addrs, .. } = serve(&node, listener, finish(router))?;
     Ok(Running { addrs, tasks: node })
 }
 
-async fn backups(State(context): State<Arc<Context>>) -> Json<DatabaseBackups> {
+/// Starts the backup of one server.
+fn spawn_tasks(context: &Arc<Context>) {
+    context.tasks.spawn("archiver", archiver::run(context.clone()));
+    context.tasks.spawn_until_stop("schedule", schedule::run(context.clone()));
+}
+
+async fn backups(State(servers): State<Arc<Servers>>) -> Json<DatabaseBackups> {
+    let (context, teams) = (&servers.platform, servers.describe());
     let catalog = context.catalog().await;
-    let status = context.status.lock();
-    let mut problems: Vec<_> =
-        status.problems.iter().map(|(what, why)| format!("{what}: {why}")).collect();
+    let mut problems = context.problems();
     problems.extend(catalog.as_ref().err().map(|error| with_causes(error)));
-    let catalog = catalog.unwrap_or_default();
-    let bases = catalog.bases().iter();
-    let bases = bases
-        .map(|(base, bytes)| BaseBackup { finished_at: Timestamp(base.finished), bytes: *bytes });
+    let status = context.status.lock();
+    let (bases, wal_bytes) = catalog.map(|_| status.stored.clone()).unwrap_or_default();
     Json(DatabaseBackups {
-        bases: bases.collect(),
-        wal_bytes: catalog.wal_bytes(),
+        bases,
+        wal_bytes,
         archived_until: context.archived_until.borrow().map(Timestamp),
         drill: status.drill.clone(),
         problems,
         encrypted: !context.config.keys.is_empty(),
+        servers: teams,
     })
+}
+
+/// The server that had the database, and the connection to the server that gets the data.
+async fn find_ends(
+    servers: &Servers,
+    source: &str,
+    request: &DatabaseRestoreRequest,
+) -> Result<(Arc<Context>, Connection), ApiError> {
+    let unavailable = |error: BackupError| ApiError::service_unavailable(with_causes(&error));
+    let source = servers.find(source).await.map_err(unavailable)?.ok_or_else(|| {
+        let text = "has no continuous backup: its server was deleted, or is for previews";
+        ApiError::validation("database", text)
+    })?;
+    let name = request.into.get("FLYNN_POSTGRES").map_or("", String::as_str);
+    let target = match servers.find(name).await.map_err(unavailable)? {
+        Some(target) => target.config.connection.clone(),
+        // A server for previews is not backed up, so only the database's owner can log in there.
+        None => Connection {
+            host: format!("leader.{name}.discoverd"),
+            password: Secret(String::new()),
+            ..servers.platform.config.connection.clone()
+        },
+    };
+    Ok((source, target))
 }
 
 /// A repeated request starts nothing twice. Without a database to restore into, the dump is stored as a file.
 async fn begin_restore(
-    State(context): State<Arc<Context>>,
+    State(servers): State<Arc<Servers>>,
     Extension(teams): Extension<Teams>,
-    Query(Requester { team }): Query<Requester>,
+    Query(Requester { team, server }): Query<Requester>,
     Json(request): Json<DatabaseRestoreRequest>,
 ) -> Result<Json<DatabaseRestore>, ApiError> {
+    let context = &servers.platform;
     let id = if request.into.is_empty() {
         let name = dumps::name(&request.database, chrono::Utc::now());
         let invalid = || ApiError::validation("database", "is not a valid database name");
@@ -92,6 +129,7 @@ async fn begin_restore(
         let id = request.into.get("PGDATABASE").cloned();
         id.ok_or_else(|| ApiError::validation("into", "does not name a database"))?
     };
+    let (source, target) = find_ends(&servers, &server, &request).await?;
     let restores = &mut context.status.lock().restores;
     if let Some(known) = restores.iter().find(|restore| restore.id == id) {
         return Ok(Json(known.clone()));
@@ -101,9 +139,9 @@ async fn begin_restore(
         let id = own_id;
         let result = if request.into.is_empty() {
             let name = id.trim_end_matches(catalog::ENCRYPTED);
-            recovery::store_dump(&owned, &request, name).await.map(|()| Vec::new())
+            recovery::store_dump(&source, &owned, &request, name).await.map(|()| Vec::new())
         } else {
-            recovery::restore(&owned, &request).await
+            recovery::restore(&source, &target, &request).await
         };
         let error = result.as_ref().err().map(|error| with_causes(error));
         tracing::info!(database = %request.database, into = %id, error, "restore finished");
@@ -127,10 +165,11 @@ async fn begin_restore(
 }
 
 async fn restore(
-    State(context): State<Arc<Context>>,
+    State(servers): State<Arc<Servers>>,
     Path(id): Path<String>,
 ) -> Result<Json<DatabaseRestore>, ApiError> {
-    let found = context.status.lock().restores.iter().find(|restore| restore.id == id).cloned();
+    let status = servers.platform.status.lock();
+    let found = status.restores.iter().find(|restore| restore.id == id).cloned();
     let lost =
         || ApiError::conflict("the backup service was restarted during the restore: try again");
     found.map(Json).ok_or_else(lost)

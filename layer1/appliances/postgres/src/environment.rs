@@ -29,6 +29,21 @@ pub enum EnvironmentError {
     Variable(#[from] ConfigError),
     #[error("cannot read BACKUP_KEYS")]
     Keys(#[from] KeyError),
+    #[error(transparent)]
+    Discoverd(#[from] discoverd_api::DiscoverdError),
+    #[error("cannot create the controller's client")]
+    Controller(#[from] kit_http::ClientError),
+}
+
+/// A client that sends the first of the comma-separated keys.
+fn controller(keys: &str) -> Result<controller_api::Client, EnvironmentError> {
+    let resolver = discoverd_api::DiscoverdResolver::new(discoverd_api::Client::from_env()?);
+    let http = kit_http::Client::builder("http://controller.discoverd")
+        .key(kit_auth::Keys::parse(keys).first().unwrap_or_default())
+        .resolver(std::sync::Arc::new(resolver))
+        .retry_for(Duration::from_secs(30))
+        .build()?;
+    Ok(controller_api::Client::from_http(http))
 }
 
 fn connection(
@@ -80,13 +95,15 @@ impl provision::Config {
 }
 
 impl backup::Config {
-    /// Reads PORT, PGHOST, PGPORT, PGUSER, PGPASSWORD, BACKUP_TO, BACKUP_KEEP_DAYS, BACKUP_KEYS and the credentials of a bucket.
+    /// Reads PORT, PGHOST, PGPORT, PGUSER, PGPASSWORD, BACKUP_TO, BACKUP_KEEP_DAYS, BACKUP_KEYS, CONTROLLER_KEY and the
+    /// credentials of a bucket.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Env(get);
         let keys = env.optional("BACKUP_KEYS").unwrap_or_default();
         Ok(Self {
             listen: SocketAddr::from((Ipv4Addr::UNSPECIFIED, env.number("PORT", API_PORT)?)),
             connection: connection(&env, SERVICE)?,
+            controller: env.optional("CONTROLLER_KEY").map(|keys| controller(&keys)).transpose()?,
             keys: keys.split_whitespace().map(str::parse::<Identity>).collect::<Result<_, _>>()?,
             storage: Storage::new(&env.required("BACKUP_TO")?, Path::new("/"), &env.0)?,
             work_dir: PathBuf::from("/data"),

@@ -2,5 +2,5 @@
 
 pub use appliance_api::{
     BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
-    DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
+    DatabaseRestoreRequest, DatabaseServer, RestoreDrill, ServerBackups,
 };

@@ -157,7 +157,7 @@ pub use dashboard::{
 };
 pub use database::{
     BaseBackup, DatabaseBackups, DatabaseChange, DatabaseCluster, DatabaseRestore,
-    DatabaseRestoreRequest, DatabaseServer, RestoreDrill,
+    DatabaseRestoreRequest, DatabaseServer, RestoreDrill, ServerBackups,
 };
 pub use database_engine::DatabaseEngine;
 pub use deployment::{

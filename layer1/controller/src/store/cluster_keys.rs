@@ -13,7 +13,8 @@ use super::{Db, all, execute, exists, uncached};
 use crate::error::Result;
 
 /// The apps that get the component key as `CONTROLLER_KEY`, besides the provider `redis`.
-const COMPONENTS: [&str; 5] = ["blobstore", "gitreceive", "registry", "router", "scheduler"];
+const COMPONENTS: [&str; 6] =
+    ["blobstore", "gitreceive", "postgres-backup", "registry", "router", "scheduler"];
 
 /// Serializes changes of the keys, and the removal of the last cluster admin.
 const LOCK: i64 = 0x6b65_7973;

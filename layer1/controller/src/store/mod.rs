@@ -174,6 +174,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V56__restores", include_str!("../../migrations/V56__restores.sql")),
     ("V57__compose_sources", include_str!("../../migrations/V57__compose_sources.sql")),
     ("V60__database_servers", include_str!("../../migrations/V60__database_servers.sql")),
+    ("V63__former_servers", include_str!("../../migrations/V63__former_servers.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

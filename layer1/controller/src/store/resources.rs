@@ -72,7 +72,11 @@ pub(crate) async fn add_former_apps(
 }
 
 pub(crate) async fn update_env(change: &Change<'_>, id: &str, resource: &Resource) -> Result<()> {
-    let query = "UPDATE resources SET env = $2, server = $3 WHERE id = $1::text::uuid AND deleted_at IS NULL";
+    let query = "UPDATE resources SET env = $2, server = $3::text, former_servers = CASE \
+           WHEN server IS NOT DISTINCT FROM $3::text THEN former_servers \
+           ELSE jsonb_path_query_array(jsonb_build_object('server', server, 'until', clock_timestamp()) \
+             || former_servers, '$[0 to 49]') END \
+         WHERE id = $1::text::uuid AND deleted_at IS NULL";
     let server = team_servers::named_by(change.tx(), resource).await?;
     execute(change.tx(), query, &[&id, &RESOURCE_ENV.encrypt(change, &resource.env)?, &server])
         .await
@@ -139,6 +143,27 @@ pub(crate) async fn find_database(db: &impl Db, provider: &str, name: &str) -> R
          AND substring(external_id FROM '^/databases/[^:]+:(.+)$') = $2 ORDER BY deleted_at DESC LIMIT 1"
     );
     one(db, &query, &[&provider, &name], owned_from_row).await
+}
+
+/// The team's server that had the database with this name at a time. `None` for a shared server or an unknown name.
+pub(crate) async fn server_at(
+    db: &impl Db,
+    provider: &str,
+    name: &str,
+    at: chrono::DateTime<chrono::Utc>,
+) -> Result<Option<String>> {
+    if name.contains('\0') {
+        return Ok(None);
+    }
+    // A resource that was removed and restored has several rows.
+    let query = "SELECT stay ->> 'server' AS server FROM resources, jsonb_array_elements(former_servers || \
+           jsonb_build_object('server', server, 'until', coalesce(deleted_at, 'infinity'))) AS stay \
+         WHERE provider_id IN (SELECT id FROM providers WHERE name = $1 AND deleted_at IS NULL) \
+           AND substring(external_id FROM '^/databases/[^:]+:(.+)$') = $2 \
+         ORDER BY (stay ->> 'until')::timestamptz <= $3, (stay ->> 'until')::timestamptz LIMIT 1";
+    let values = params! { provider, name, at };
+    let found = super::first(db, query, values, |row| Ok(row.try_get::<_, Option<String>>(0)?));
+    Ok(found.await?.flatten())
 }
 
 /// The name of an app, even if it was deleted.

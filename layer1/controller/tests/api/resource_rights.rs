@@ -109,12 +109,16 @@ fn provider() -> Router {
 /// The controller connects to port 80, so each test takes another loopback address.
 async fn start_backup_service(tasks: &Tasks, restores: Shared<Value>) -> String {
     let status = |id: &Value| Json(json!({"id": id, "is_finished": true, "error": null}));
-    let begin = async move |Json(request): Json<Value>| {
+    let begin = async move |Query(query): Query<BTreeMap<String, String>>,
+                            Json(mut request): Json<Value>| {
+        request["server"] = json!(query.get("server"));
         restores.lock().unwrap().push(request.clone());
         status(&request["into"]["PGDATABASE"])
     };
     let drill = json!({"at": "2026-01-01T00:00:00Z", "seconds": 1, "databases": 2, "error": "database db9"});
-    let backups = json!({"wal_bytes": 5, "drill": drill, "problems": ["s3://bucket"]});
+    let servers = json!([{"name": "postgres-of-another-team"}]);
+    let backups =
+        json!({"wal_bytes": 5, "drill": drill, "problems": ["s3://bucket"], "servers": servers});
     let router = Router::new()
         .route("/backups", get(async move || Json(backups)))
         .route("/restores", post(begin))
@@ -274,6 +278,8 @@ async fn a_point_in_time_restore_needs_both_databases() {
     let backups = red.get("/databases/postgres/backups").await;
     assert_eq!(backups.json()["wal_bytes"], 5, "{backups:?}");
     assert!(!backups.body.contains("db9") && !backups.body.contains("bucket"), "{backups:?}");
+    assert!(!backups.body.contains("another-team"), "{backups:?}");
+    assert!(server.get("/databases/postgres/backups").await.body.contains("another-team"));
     for path in ["/databases/mariadb/backups", "/databases/mariadb/restores/db2"] {
         let refused = red.get(path).await;
         assert!(refused.body.contains("mariadb has no continuous backups"), "{refused:?}");
@@ -312,6 +318,25 @@ async fn a_point_in_time_restore_needs_both_databases() {
     );
     assert_eq!(red.get("/databases/postgres/restores/db2").await.status, 200);
     assert_eq!(blue.get("/databases/postgres/restores/db2").await.status, 404);
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_point_in_time_restore_reads_the_server_that_had_the_database() {
+    let fixture = Fixture::start().await;
+    let Fixture { server, red, restores, .. } = &fixture;
+    provision(red, "shop").await;
+    provision(red, "docs").await;
+    let moved = r#"UPDATE resources SET server = 'postgres-new', former_servers = '[
+        {"server": "postgres-old", "until": "2026-03-01T00:00:00Z"}, {"server": null, "until": "2026-02-01T00:00:00Z"}
+    ]' WHERE external_id LIKE '%:db1'"#;
+    server.sql(moved).await;
+    for (month, expected) in [(1, ""), (2, "postgres-old"), (3, "postgres-new")] {
+        let at = format!("2026-0{month}-15T00:00:00Z");
+        let request = json!({"database": "db1", "at": at, "into": {"PGDATABASE": "db2"}});
+        red.post("/databases/postgres/restores", &request.to_string()).await.field("id");
+        assert_eq!(restores.lock().unwrap().pop().unwrap()["server"], expected, "{at}");
+    }
     fixture.stop().await;
 }
 

@@ -27,8 +27,9 @@ pub(super) async fn observe(client: &Client, apps: &[App], is_continuous: bool) 
     if is_continuous
         && let Ok(found) = client.get_json::<DatabaseBackups>("/databases/postgres/backups").await
     {
+        let of_servers = found.server_failures();
         backups.drill_error = found.drill.and_then(|drill| drill.error);
-        backups.continuous_problems = found.problems;
+        backups.continuous_problems = [found.problems, of_servers].concat();
     }
     if let Ok(found) = controller.blob_storage().await {
         backups.bucket_problems = found.problems;

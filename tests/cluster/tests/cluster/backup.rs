@@ -7,6 +7,7 @@ mod domain;
 mod hold;
 mod parts;
 pub(crate) mod schedule;
+mod team_servers;
 
 use std::path::Path;
 use std::time::Instant;
@@ -25,7 +26,8 @@ use crate::update::{import_on, update_on};
 const APP: &str = "kept";
 /// The app that is deployed by a push.
 const SITE: &str = "static";
-/// The app's databases: the default one, one with a stale `CHECK`, and a read-only one.
+/// The app's databases: the default one on its team's server, and on the platform's server one with a stale `CHECK`
+/// and a read-only one.
 const DATABASES: [&str; 3] = ["DATABASE", "STALE", "FULL"];
 const ROWS: &str =
     "CREATE TABLE rows AS SELECT n, md5(n::text) AS word FROM generate_series(1, 50000) AS n";
@@ -71,7 +73,7 @@ async fn create_image_app(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["create", "--remote", "", APP])?;
     flynn(&["resource", "add", "postgres"])?;
     for name in &DATABASES[1..] {
-        flynn(&["resource", "add", "postgres", "--as", name])?;
+        flynn(&["resource", "add", "postgres", "--server", "postgres", "--as", name])?;
     }
     flynn(&["env", "set", "GREETING=it's kept"])?;
     for database in DATABASES {

@@ -3,12 +3,17 @@
 use anyhow::{Context as _, ensure};
 use cluster_tests::{Platform, on_platform, until};
 
+/// Waits for the drills of all servers.
 pub(crate) async fn wait_for_restore_drill(platform: &Platform) -> anyhow::Result<()> {
     let status = || platform.flynn(&["pg", "backups"]);
-    let has_passed = async || status().is_ok_and(|output| output.contains("databases read"));
-    until("the restore drill has passed", has_passed)
-        .await
-        .with_context(|| format!("{:?}", status()))
+    let has_passed = async || {
+        status()
+            .is_ok_and(|output| output.contains("databases read") && !output.contains("none yet"))
+    };
+    until("the restore drill has passed", has_passed).await.with_context(|| {
+        let log = platform.flynn(&["-a", "postgres-backup", "log", "-n", "60"]);
+        format!("{:?}\n{}", status(), log.unwrap_or_default())
+    })
 }
 
 #[test]

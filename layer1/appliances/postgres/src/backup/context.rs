@@ -1,13 +1,15 @@
-//! What the tasks of the backup service share: settings, status, and access to primary and disk.
+//! What the tasks that back up one server share: settings, status, and access to primary and disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use appliance_api::{DatabaseRestore, RestoreDrill};
+use appliance_api::{BaseBackup, DatabaseRestore, RestoreDrill, Timestamp};
 use chrono::{DateTime, Utc};
+use controller_api::TeamServer;
 use kit_backup::age::Identity;
+use kit_shares::Queue;
 use kit_storage::{Storage, StorageError};
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
@@ -26,6 +28,8 @@ use crate::{Account, AccountError};
 pub(super) const SPOOL: &str = "spool";
 /// How long the archive may take to get what the primary has written.
 const ARCHIVE_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a base backup, restore or drill of a team's server may take, during which it occupies a shared slot.
+pub(super) const WORK_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 
 /// The settings of the backup service.
 #[derive(Debug)]
@@ -33,6 +37,8 @@ pub struct Config {
     pub listen: SocketAddr,
     /// How the service reaches the primary.
     pub connection: Connection,
+    /// It lists the servers of teams and runs their replays. Without it, only the platform's server is backed up.
+    pub controller: Option<controller_api::Client>,
     pub storage: Storage,
     /// The first key encrypts new files, and all decrypt. Without any, files are stored in plaintext.
     pub keys: Vec<Identity>,
@@ -91,12 +97,31 @@ pub enum BackupError {
     #[error("{0}. To get the dump as a file, run `flynn pg backups dump TIME`")]
     Incomplete(String),
     #[error("{0}")]
-    Drill(String),
+    Reported(String),
+    #[error("a request to the controller failed")]
+    Controller(#[from] kit_http::ClientError),
+    #[error(
+        "the job that replays the backup failed: {0}. A cluster admin can see its log with `flynn -a postgres-backup log`"
+    )]
+    Job(String),
+    #[error("timed out after {} hours", WORK_TIMEOUT.as_secs() / 3600)]
+    Timeout,
+}
+
+/// What distinguishes a team's server from the platform's.
+#[derive(Debug)]
+pub(super) struct Owner {
+    pub(super) controller: controller_api::Client,
+    pub(super) server: TeamServer,
+    /// Limits how many servers of teams have a copy on the disk.
+    pub(super) slots: Queue,
 }
 
 #[derive(Debug)]
 pub(super) struct Context {
     pub(super) config: Config,
+    /// `None` for the platform's server.
+    pub(super) owner: Option<Owner>,
     pub(super) tasks: Tasks,
     pub(super) account: Account,
     pub(super) installation: Installation,
@@ -116,6 +141,9 @@ pub(super) struct Status {
     /// The last error of each task that has not succeeded since.
     pub(super) problems: BTreeMap<&'static str, String>,
     pub(super) drill: Option<RestoreDrill>,
+    /// The base backups and the size of the WAL archive when the storage was last checked.
+    pub(super) stored: (Vec<BaseBackup>, u64),
+    /// The platform's server has the restores of all servers.
     pub(super) restores: Vec<DatabaseRestore>,
 }
 
@@ -127,9 +155,14 @@ pub(super) struct Head {
 }
 
 impl Context {
-    pub(super) fn new(config: Config, tasks: Tasks) -> Result<Self, BackupError> {
+    pub(super) fn new(
+        config: Config,
+        owner: Option<Owner>,
+        tasks: Tasks,
+    ) -> Result<Self, BackupError> {
         let context = Self {
             config,
+            owner,
             tasks,
             account: Account::named("postgres")?,
             installation: Installation::newest()?,
@@ -144,7 +177,18 @@ impl Context {
     }
 
     pub(super) async fn catalog(&self) -> Result<Catalog, BackupError> {
-        Ok(Catalog::new(self.config.storage.list().await?))
+        let catalog = Catalog::new(self.config.storage.list().await?);
+        let bases = catalog.bases().iter().map(|(base, bytes)| BaseBackup {
+            finished_at: Timestamp(base.finished),
+            bytes: *bytes,
+        });
+        self.status.lock().stored = (bases.collect(), catalog.wal_bytes());
+        Ok(catalog)
+    }
+
+    /// The current errors, each with its task.
+    pub(super) fn problems(&self) -> Vec<String> {
+        self.status.lock().problems.iter().map(|(task, why)| format!("{task}: {why}")).collect()
     }
 
     /// Keeps the outcome of a task for the status, and logs a new error.
@@ -154,7 +198,8 @@ impl Context {
         if let Err(error) = outcome {
             let error = kit_diagnostics::with_causes(error);
             if before.as_ref() != Some(&error) {
-                tracing::error!(task, error, "failed, trying again");
+                let server = self.owner.as_ref().map(|owner| owner.server.name.as_str());
+                tracing::error!(server, task, error, "failed, trying again");
             }
             problems.insert(task, error);
         }
@@ -206,6 +251,10 @@ impl Context {
         &self,
         work: impl FnOnce(PathBuf) -> F,
     ) -> Result<T, BackupError> {
+        let _slot = match &self.owner {
+            Some(owner) => Some(owner.slots.take(&owner.server.team).await),
+            None => None,
+        };
         let _alone = self.workspace.lock().await;
         let dir = self.empty_dir("work")?;
         let filled = async {
@@ -217,6 +266,7 @@ impl Context {
         let done = tokio::select! {
             done = work(dir.clone()) => done,
             filled = filled => filled,
+            () = tokio::time::sleep(WORK_TIMEOUT), if self.owner.is_some() => Err(BackupError::Timeout),
         };
         if let Err(error) = tokio::fs::remove_dir_all(&dir).await {
             tracing::warn!(%error, "cannot remove a copy of the databases; the next one replaces it");

@@ -108,7 +108,7 @@ impl Context {
 }
 
 /// Encrypted cluster backups may be in the same directory.
-fn is_own(name: &str) -> bool {
+pub(super) fn is_own(name: &str) -> bool {
     [MARKER, "base-", "wal-"].iter().any(|prefix| name.starts_with(prefix))
 }
 

@@ -18,7 +18,7 @@ const DRILL_INTERVAL: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The same after a drill that failed.
 const DRILL_RETRY: Duration = Duration::from_secs(6 * 3600);
 /// The file in the storage with the result of the last drill.
-const DRILL_FILE: &str = "restore-drill.json";
+pub(super) const DRILL_FILE: &str = "restore-drill.json";
 
 /// The contents of [`DRILL_FILE`].
 #[derive(Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use kit_shares::{Queue, Shares};
 
 const RESTORES_PER_TEAM: usize = 12;
 
-/// One restore runs at a time, in the order in which they request the workspace. Only one restore of each team
-/// requests it at a time, so teams take turns.
+/// One restore of a server runs at a time, in the order in which they request its workspace. Only one restore of each
+/// team requests one at a time, so teams take turns.
 #[derive(Clone, Debug)]
 pub(super) struct Teams {
     unfinished: Shares,

@@ -113,6 +113,20 @@ async fn the_drill_fails_for_rows_that_can_be_dumped_but_not_loaded() {
     let service = Service::start(port, storage.path(), &tasks).await;
     let drill = service.until(|status| status["drill"].is_object()).await["drill"].take();
     assert!(drill["error"].as_str().unwrap().contains("COPY public.broken"), "{drill}");
+
+    // The job that replays the backup of a team's server can still dump these rows.
+    service.running.stop(TIMEOUT).await;
+    let replay = json!({"at": drill["at"], "database": shop["env"]["PGDATABASE"]});
+    let (input, job, mut output) = (job_input(storage.path(), &replay), volume(), Vec::new());
+    backup::serve_replay(&tasks, &job.path().join("whole"), &input[..], &mut output).await.unwrap();
+    let (response, dump) = output.split_at(output.iter().position(|it| *it == b'\n').unwrap() + 1);
+    let response: Value = serde_json::from_slice(response).unwrap();
+    assert_eq!(response["replayed"]["owner"], shop["env"]["PGUSER"], "{response}");
+    let dump = std::io::read_to_string(flate2::read::GzDecoder::new(dump)).unwrap();
+    assert!(dump.contains("COPY public.broken"), "{dump}");
+    let (cut, dir) = (&input[..input.len() - 1], job.path().join("cut"));
+    let error = backup::serve_replay(&tasks, &dir, cut, Vec::new()).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);
     tasks.shutdown(TIMEOUT).await;
 }
 
@@ -208,6 +222,23 @@ fn files(storage: &Path) -> BTreeMap<String, Vec<u8>> {
     entries.filter_map(read).collect()
 }
 
+/// What the service sends to a replay job. A complete WAL file is listed before its partial one.
+fn job_input(storage: &Path, replay: &Value) -> Vec<u8> {
+    let mut sent = BTreeMap::new();
+    for (stored, bytes) in files(storage) {
+        let name = match stored.splitn(3, '-').collect::<Vec<_>>()[..] {
+            ["base", ..] => "base.tar.gz".to_owned(),
+            ["wal", _, name] => name.replace(".partial", ""),
+            _ => continue,
+        };
+        sent.entry(name).or_insert(bytes);
+    }
+    let sizes = Vec::from_iter(sent.iter().map(|(name, bytes)| (name, bytes.len())));
+    let mut input = format!("{}\n", json!({"replay": replay, "files": sizes})).into_bytes();
+    input.extend(sent.into_values().flatten());
+    input
+}
+
 fn has_secret(file: &[u8]) -> bool {
     let mut unpacked = Vec::new();
     let is_gzip = flate2::read::GzDecoder::new(file).read_to_end(&mut unpacked).is_ok();
@@ -234,6 +265,7 @@ impl Service {
         let config = backup::Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
             connection: connection(port),
+            controller: None,
             storage: Storage::Folder(storage.to_owned()),
             keys: keys.iter().copied().cloned().collect(),
             work_dir: work_dir.path().to_owned(),

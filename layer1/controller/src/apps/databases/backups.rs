@@ -1,7 +1,7 @@
 //! Forwards requests about a database's continuous backup to its backup service.
 
 use axum::extract::{Extension, Path};
-use controller_api::{DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest};
+use controller_api::{DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, RestoreDrill};
 use kit_http::{ApiError, ClientError, Json, encode_component};
 use kit_pg::GenericClient;
 
@@ -33,18 +33,29 @@ pub(crate) async fn get(
     let apps = caller.visible(&client).await?.ids();
     let own = store::resources::list_owned(&client, None, apps).await?;
     drop(client);
-    if own.iter().all(|owned| owned.resource.database_service() != Some(service.as_str())) {
+    let used = Vec::from_iter(own.iter().filter_map(|owned| owned.resource.database_service()));
+    // The name of a team's server is that of the shared one with a suffix.
+    if used.iter().all(|server| server.split('-').next() != Some(service.as_str())) {
         caller
             .require_cluster_admin("listing the backups of an engine that your apps do not use")?;
     }
-    let mut backups = forward::<DatabaseBackups>(&caller, controller.http().get_json(&url).await)?;
-    if !backups.0.problems.is_empty() {
-        backups.0.problems = vec![format!("backups are failing: {WITHHELD}")];
+    let Json(mut backups) =
+        forward::<DatabaseBackups>(&caller, controller.http().get_json(&url).await)?;
+    withhold(&mut backups.problems, backups.drill.as_mut());
+    backups.servers.retain(|server| used.contains(&server.name.as_str()));
+    for server in &mut backups.servers {
+        withhold(&mut server.problems, server.drill.as_mut());
     }
-    if let Some(error) = backups.0.drill.as_mut().and_then(|drill| drill.error.as_mut()) {
+    Ok(Json(backups))
+}
+
+fn withhold(problems: &mut Vec<String>, drill: Option<&mut RestoreDrill>) {
+    if !problems.is_empty() {
+        *problems = vec![format!("backups are failing: {WITHHELD}")];
+    }
+    if let Some(error) = drill.and_then(|drill| drill.error.as_mut()) {
         WITHHELD.clone_into(error);
     }
-    Ok(backups)
 }
 
 /// `POST /databases/S/restores`: the caller manages both the source, which may have been removed, and the target.
@@ -55,14 +66,28 @@ pub(crate) async fn begin_restore(
     Extension(AdmittedTeam(team)): Extension<AdmittedTeam>,
     JsonBody(mut request): JsonBody<DatabaseRestoreRequest>,
 ) -> Result<Json<DatabaseRestore>> {
-    let url = url(&caller, &service, &format!("restores?team={}", encode_component(&team)))?;
+    let (url, client) = (url(&caller, &service, "restores")?, controller.client().await?);
     if !caller.is_cluster_admin() {
-        check_restore(&controller.client().await?, &caller, &service, &mut request).await?;
+        check_restore(&client, &caller, &service, &mut request).await?;
     }
+    let url = url + restore_query(&client, &service, &team, &request).await?.as_str();
+    drop(client);
     audit::note("database", &request.database);
     audit::note("at", request.at);
     audit::note("into", request.into.get(DATABASE));
     forward(&caller, controller.http().post_json(&url, &request).await)
+}
+
+/// Tells the backup service whose turn a restore takes, and which team's server had the database at that time.
+pub(crate) async fn restore_query(
+    db: &impl GenericClient,
+    provider: &str,
+    team: &str,
+    request: &DatabaseRestoreRequest,
+) -> Result<String> {
+    let server = store::resources::server_at(db, provider, &request.database, request.at.0).await?;
+    let server = encode_component(&server.unwrap_or_default());
+    Ok(format!("?team={}&server={server}", encode_component(team)))
 }
 
 /// `GET /databases/S/restores/:id`: the ID is the name of the target database.

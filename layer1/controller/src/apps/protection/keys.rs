@@ -34,9 +34,12 @@ pub(super) async fn check_release(
     releases.retain(|(other, _)| other != name);
     releases.push((name.clone(), next.env.clone()));
     let controllers = || releases.iter().filter(|(other, _)| other == "controller");
-    // The blob store does not call the controller with its key.
-    let callers =
-        releases.iter().filter(|(other, _)| other != "controller" && other != "blobstore");
+    // The blob store does not call the controller with its key, and earlier versions of the continuous backup have none.
+    let callers = releases.iter().filter(|(other, env)| match other.as_str() {
+        "controller" | "blobstore" => false,
+        controller_api::CONTINUOUS_BACKUP_APP => env.contains_key("CONTROLLER_KEY"),
+        _ => true,
+    });
     for (caller, env) in callers.filter(|(caller, _)| name == "controller" || caller == name) {
         let sent = keys(env, "CONTROLLER_KEY");
         let is_accepted = |(_, env): &(String, Env)| {

@@ -189,7 +189,8 @@ fn failover(cluster: &DatabaseCluster) -> Option<Failover> {
 async fn continuous_backup(discoverd: &Discoverd) -> Option<Vec<String>> {
     let http = crate::state::hosts::http_client(Some(discoverd)).ok()?;
     let backups: DatabaseBackups = http.get_json(CONTINUOUS_BACKUP).await.ok()?;
+    let of_servers = backups.server_failures();
     let drill = backups.drill.and_then(|drill| drill.error);
     let drill = drill.map(|error| format!("the last restore drill failed: {error}"));
-    Some(backups.problems.into_iter().chain(drill).collect())
+    Some(backups.problems.into_iter().chain(drill).chain(of_servers).collect())
 }

@@ -65,13 +65,16 @@ impl Run<'_> {
         let url = backups::url(caller, &provider.name, "restores")?;
         let name = target.env.get(backups::DATABASE).ok_or(Error::NotFound)?;
         let status_url = format!("{url}/{}", encode_component(name));
-        let url = format!("{url}?team={}", encode_component(team));
         let request = DatabaseRestoreRequest {
             database: request.database.clone().unwrap_or_default(),
             at: request.at.ok_or(Error::NotFound)?,
             into: target.env,
             untrusted: !caller.is_cluster_admin(),
         };
+        let client = self.worker.client().await?;
+        let url =
+            url + backups::restore_query(&client, &provider.name, team, &request).await?.as_str();
+        drop(client);
         let cause = |error: &ClientError| backups::forwarded(caller, error).message;
         if !self.operation.progress.is_uncertain {
             let failed = |error| match CallError::new(provider, &error).effect {

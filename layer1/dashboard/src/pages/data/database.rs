@@ -46,6 +46,17 @@ pub(in crate::pages) async fn backups(api: &Client) -> Option<DatabaseBackups> {
     if_available(async { api.http().send(request).await?.json().await }).await
 }
 
+/// The same for the server of one database. The servers of previews have no backups.
+async fn backups_of(api: &Client, id: &ResourceId) -> Option<DatabaseBackups> {
+    let all = backups(api).await?;
+    let servers = if_available(api.team_servers()).await.unwrap_or_default();
+    match servers.iter().find(|server| server.resources.contains(id)) {
+        Some(server) if server.kind == controller_api::ServerKind::Previews => None,
+        Some(server) => Some(all.of_server(&server.name)),
+        None => Some(all),
+    }
+}
+
 /// The first and the last time that can be restored, as a `datetime-local` field writes them.
 pub(in crate::pages) fn restorable(backups: &DatabaseBackups) -> Option<(String, String)> {
     let first = backups.bases.first()?.finished_at.0 + chrono::TimeDelta::seconds(1);
@@ -127,7 +138,8 @@ async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
     let can_manage = super::can_manage(&page);
     let summary = ResourceSummary { id: Some(id), provider, ..ResourceSummary::default() };
     let backups = async {
-        if engine == Some(DatabaseEngine::POSTGRES) { backups(&page.api).await } else { None }
+        let id = summary.id.as_ref().filter(|_| engine == Some(DatabaseEngine::POSTGRES))?;
+        backups_of(&page.api, id).await
     };
     let status = if_available(page.api.provider_status(&summary.provider));
     let (database, backups, status) =

@@ -43,7 +43,7 @@ impl Continuous {
         }
         let (backups, databases) = tokio::join!(backups(api), databases(api));
         let problems = match &backups {
-            Some(backups) => backups.problems.clone(),
+            Some(backups) => [backups.problems.clone(), backups.server_failures()].concat(),
             None => problems.into_iter().map(|problem| problem.cause).collect(),
         };
         Self { is_on: true, backups, problems, databases: databases.unwrap_or_default() }
