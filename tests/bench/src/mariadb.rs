@@ -89,6 +89,7 @@ async fn start_peer(dir: &Path, port: u16, tasks: &Tasks) -> anyhow::Result<Runn
         http: SocketAddr::from((Ipv4Addr::LOCALHOST, port + 1)),
         meta: Vec::new(),
         version: "bench".to_owned(),
+        server_version: String::new(),
     };
     let engine = Mariadb::new(config, tasks)?;
     let discoverd = discoverd_api::Client::new(&discoverd_api::Servers::parse("127.0.0.1:1111"))?;

@@ -76,6 +76,12 @@ pub struct DatabaseServer {
     /// Replication lag in the cluster's `lag_unit`, if known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub behind: Option<u64>,
+    /// The version of its engine, such as `17.6`, if known.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub version: String,
+    /// A later release of the same major version, which it installs when it restarts.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub newer_version: String,
     /// Its current error, or what it is waiting for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,

@@ -125,6 +125,12 @@ pub struct DatabaseStatus {
     /// Whether the volume has a complete, possibly outdated copy of the data. Older drivers omit it.
     #[serde(skip_serializing_if = "is_default")]
     pub has_data: Option<bool>,
+    /// The version of the server's program, such as `17.6`. Older drivers omit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub version: String,
+    /// A later release of the same major version, which the server installs when it restarts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub newer_version: String,
     pub user_exists: bool,
     pub read_write: bool,
 }

@@ -16,6 +16,9 @@ pub use cluster::{DatabaseChange, DatabaseCluster, DatabaseServer};
 pub use host_api::Timestamp;
 use serde::{Deserialize, Deserializer};
 
+/// The variable with the major version of a team's server. Shared servers lack it: their data pins them.
+pub const VERSION_VARIABLE: &str = "DATABASE_VERSION";
+
 /// Reads `null` as the type's default value.
 fn nullable<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where

@@ -1,5 +1,6 @@
 //! The API of a provider, which creates and removes resources for apps.
 
+mod builtin;
 mod client;
 mod moves;
 
@@ -20,6 +21,9 @@ pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// The header with the variables of the resource that a request is about, so that a provider need not store passwords.
 pub const RESOURCE_ENV: &str = "flynn-resource-env";
+
+/// The variable of a PostgreSQL resource with its locale, unless that is `C.UTF-8`.
+pub const LOCALE_VARIABLE: &str = "FLYNN_POSTGRES_LOCALE";
 
 /// What a provider supports.
 ///
@@ -87,6 +91,15 @@ pub struct ProvisionRequest {
     /// The id of a resource whose limits the new one gets, if it has servers of its own.
     #[serde(skip_serializing_if = "is_default")]
     pub limits_of: Option<String>,
+    /// How a PostgreSQL database sorts text, such as `de_DE.UTF-8`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub locale: Option<String>,
+    /// The team to which the resource's own servers belong.
+    #[serde(skip_serializing_if = "is_default")]
+    pub team: Option<String>,
+    /// The memory limit of each of the resource's own servers, in bytes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub memory: Option<u64>,
 }
 
 /// The body of `POST URL/recreate`, which creates a resource with a known id and credentials.

@@ -50,6 +50,8 @@ pub struct Config {
     pub meta: Vec<(String, String)>,
     /// The version shown on the status page.
     pub version: String,
+    /// The version of the database server's program.
+    pub server_version: String,
 }
 
 /// A request of an operator, and where its answer goes.
@@ -465,6 +467,7 @@ impl Driver {
             peers: self.is_listed.then_some(peers),
             position_text: Some(self.codec.text),
             position_unit: self.codec.unit,
+            version: self.config.server_version.clone(),
             condition,
             view: Some(view),
         });

@@ -11,9 +11,11 @@ mod neighbours;
 mod server;
 mod state;
 mod status;
+mod version;
 mod volume;
 
 pub use driver::{Config, start};
 pub use engine::{Engine, Following, Leadership, Neighbour, Position, Report};
 pub use sirenia::Setup;
+pub use version::Version;
 pub use volume::Volume;

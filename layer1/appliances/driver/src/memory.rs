@@ -13,10 +13,16 @@ const FALLBACK: Bytes = Bytes::gib(1);
 
 /// The memory that the server's buffers are sized for.
 pub fn budget() -> Bytes {
-    let limit =
-        LIMIT_FILES.iter().find_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total(&text));
-    plannable(limit.map(Bytes), machine)
+    plannable(limit(), machine)
+}
+
+/// The job's memory limit, if it has one.
+pub fn limit() -> Option<Bytes> {
+    LIMIT_FILES
+        .iter()
+        .find_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok())
+        .map(Bytes)
 }
 
 fn plannable(limit: Option<Bytes>, machine: Option<Bytes>) -> Bytes {

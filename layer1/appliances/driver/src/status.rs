@@ -37,6 +37,8 @@ pub(crate) struct Snapshot {
     pub condition: Condition,
     pub position_text: Option<fn(Position) -> String>,
     pub position_unit: &'static str,
+    /// The version of the database server's program.
+    pub version: String,
 }
 
 /// What the handlers use.
@@ -127,7 +129,8 @@ fn health(snapshot: &Snapshot, command: &str) -> Status {
 }
 
 fn status_body(snapshot: Snapshot, command: &str) -> StatusBody {
-    let Snapshot { id, view, stored, peers, condition, position_text, position_unit } = snapshot;
+    let Snapshot { id, view, stored, peers, condition, position_text, position_unit, version } =
+        snapshot;
     let config = view.as_ref().and_then(|view| database_config(view, stored.as_ref()));
     let downstream = config.as_ref().and_then(|config| config.downstream.clone());
     let is_synced = view.as_ref().is_some_and(|view| {
@@ -146,6 +149,8 @@ fn status_body(snapshot: Snapshot, command: &str) -> StatusBody {
         position_unit: position_unit.to_owned(),
         caught_up: false,
         has_data: view.is_some().then_some(condition.has_data),
+        version,
+        newer_version: String::new(),
         user_exists: report.as_ref().is_some_and(|report| report.has_account),
         read_write: report.as_ref().is_some_and(|report| report.is_writable),
     };

@@ -25,7 +25,7 @@ pub async fn install(seed: &str, login: &Login, directory: &Path) -> anyhow::Res
     let stored = connection.query(CONSOLE_DATABASE, json!({"find": CONSOLE_COLLECTION})).await?;
     let stored = stored.first().with_context(|| {
         format!(
-            "the shell is not installed, because the provider could not download {}: check `flynn -a mongodb log`",
+            "the shell is not installed, because the provider could not download {}: a cluster admin finds the cause in the log of the app that FLYNN_MONGO names",
             SHELL.file
         )
     })?;

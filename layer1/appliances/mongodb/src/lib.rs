@@ -16,6 +16,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use appliance_api::VERSION_VARIABLE;
 use appliance_provider::{Account, ENV, Secret};
 use axum::http::Method;
 use kit_http::{Proxy, Request};
@@ -74,6 +75,8 @@ fn packages_url() -> anyhow::Result<String> {
 }
 
 async fn start_server(tasks: &Tasks) -> anyhow::Result<Running> {
+    let packaged = packages::packaged_version().context("the package has no version")?;
+    packaged.require(ENV.optional(VERSION_VARIABLE).as_deref())?;
     let ip = ENV.required("EXTERNAL_IP")?.parse().context("invalid EXTERNAL_IP")?;
     let config = member::Config {
         service: ENV.required("FLYNN_MONGO")?,

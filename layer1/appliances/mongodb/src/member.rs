@@ -11,11 +11,11 @@ mod replica_set;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use appliance_api::driver::{ClusterState, DatabaseStatus, PeerStatus, Status};
-use appliance_driver::Volume;
+use appliance_driver::{Version, Volume};
 use appliance_provider::{Account, Secret};
 use discoverd_api::{Client, EventKind, Heartbeat, Instance, LeaderType, ServiceConfig};
 use kit_tasks::{Running, Tasks};
@@ -74,6 +74,8 @@ struct Member {
     discoverd: Client,
     heartbeat: Heartbeat,
     store: Store,
+    /// The version of the server on the volume, once it is installed.
+    version: OnceLock<Version>,
     registry: watch::Sender<Registry>,
     status: watch::Sender<Status>,
     /// The tasks that `POST /stop` ends.
@@ -108,6 +110,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
         discoverd,
         heartbeat,
         store,
+        version: OnceLock::new(),
         registry: watch::Sender::default(),
         status: watch::Sender::default(),
         server: node.child("server"),

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
+use appliance_driver::Version;
 use appliance_provider::Secret;
 use aws_lc_rs::digest;
 use axum::Router;
@@ -46,6 +47,13 @@ pub const SERVER: Package = Package {
     origin: "https://conda.anaconda.org/conda-forge/linux-64",
     sha256: "029796af887b7f1e696bc64c19990b2a8a489962c7d22ce1ffc9e652f1df5a37",
 };
+
+/// The version in [`SERVER`].
+pub const SERVER_VERSION: &str = "8.0.23";
+/// A major version has two numbers, such as 8.0.
+const MAJOR_LENGTH: usize = 2;
+/// The server's allocator can crash on some kernels if it manages restartable sequences itself.
+pub(crate) const TUNABLES: (&str, &str) = ("GLIBC_TUNABLES", "glibc.pthread.rseq=1");
 
 /// The runtime of mongosh as a single bundle, without the telemetry and update check of its command line.
 pub const SHELL: Package = Package {
@@ -151,6 +159,20 @@ impl Store {
         }
     }
 
+    /// Writes the server of [`SERVER`] to `program`, and deletes the packages of the server that it replaces.
+    pub async fn install_server(&self, program: &Path, jobs: &[String]) -> anyhow::Result<()> {
+        self.fetch(SERVER, jobs).await?;
+        let (store, target) = (self.clone(), program.to_owned());
+        tokio::task::spawn_blocking(move || store.unpack_server(&target)).await??;
+        for entry in std::fs::read_dir(&self.directory)?.flatten() {
+            let name = entry.file_name();
+            if name != SERVER.file && name.to_string_lossy().ends_with(".conda") {
+                std::fs::remove_file(entry.path())?;
+            }
+        }
+        Ok(())
+    }
+
     /// Extracts `mongod` from the stored server package. Blocks.
     pub fn unpack_server(&self, target: &Path) -> anyhow::Result<()> {
         let mut package = std::fs::File::open(self.path(SERVER))?;
@@ -190,6 +212,23 @@ impl Store {
     }
 }
 
+/// The version that new members install.
+pub(crate) fn packaged_version() -> Option<Version> {
+    Version::parse(SERVER_VERSION, MAJOR_LENGTH)
+}
+
+/// That version, if it can replace `installed`. Another major version never does.
+pub(crate) fn available_update(installed: &Version) -> Option<Version> {
+    packaged_version().filter(|packaged| packaged.is_update_of(installed))
+}
+
+/// The version of a `mongod`.
+pub(crate) async fn installed_version(program: &Path) -> anyhow::Result<Version> {
+    let mut server = Command::new(program);
+    server.env(TUNABLES.0, TUNABLES.1);
+    Ok(tokio::task::spawn_blocking(move || Version::read(&mut server, MAJOR_LENGTH)).await??)
+}
+
 fn keep(file: NamedTempFile, path: &Path, mode: u32) -> io::Result<()> {
     file.as_file().set_permissions(std::fs::Permissions::from_mode(mode))?;
     file.as_file().sync_all()?;
@@ -215,7 +254,7 @@ async fn import(
     let shown =
         headers.get(AUTHORIZATION).and_then(|value| Credentials::parse(value.to_str().ok()?));
     if !shown.is_some_and(|shown| Keys::parse(&key.0).accept(&shown)) {
-        return Err(ApiError::unauthorized("only jobs of the app mongodb may import packages"));
+        return Err(ApiError::unauthorized("only jobs of the provider's app may import packages"));
     }
     let received = store.receive(body.into_data_stream(), &[SERVER, SHELL]).await;
     received.map_err(|error| ApiError::validation_plain(format!("{error:#}")))

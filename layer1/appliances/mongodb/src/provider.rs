@@ -1,4 +1,4 @@
-//! The provider: one database and one user for each resource, on the shared replica set.
+//! The provider: one database and one user for each resource, on the replica set of the provider's app.
 //!
 //! MongoDB does not keep a database without collections, so each resource also has a record in `flynn.resources`.
 
@@ -20,7 +20,7 @@ use appliance_api::Timestamp;
 use appliance_provider::{
     ApiError, Connections, Creation, Database, Description, DirectoryFormat, Inventory, MoveStep,
     Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret,
-    TunnelClient, failure,
+    failure,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -42,9 +42,6 @@ const PRIMARY_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// The time limit of a command that reads or writes much, such as an index build.
 const LONG_COMMAND: Duration = Duration::from_secs(12 * 3600);
-const NOTICE: &str = "MongoDB 8.0 is licensed under the SSPL: if you offer it to third parties as a service, you must publish that service's source (https://www.mongodb.com/legal/licensing/server-side-public-license).";
-const OFFLINE_HINT: &str =
-    "to use a local copy, run `flynn -a mongodb run -- /bin/flynn-core mongodb import < FILE`";
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -259,25 +256,19 @@ impl Provider for MongoDb {
     const DIRECTORY_FORMAT: DirectoryFormat = directory::FORMAT;
 
     fn describe(&self) -> Description {
-        Description {
-            engine: "MongoDB".to_owned(),
-            url_variable: "MONGO_URL".to_owned(),
-            password_variable: PASSWORD_VARIABLE.to_owned(),
-            console: ["/bin/flynn-core", "mongodb", "console"].map(str::to_owned).into(),
-            dumps: true,
-            notice: Some(NOTICE.to_owned()),
-            // Drivers would otherwise connect to the members' addresses inside the cluster.
-            tunnel: Some(TunnelClient::new(
-                "mongodb://{MONGO_USER}:{MONGO_PWD}@127.0.0.1:{port}/{MONGO_DATABASE}?directConnection=true&tls=false",
-                "mongosh '{url}'",
-            )),
-        }
+        Description::mongodb()
     }
 
     async fn prepare(&self) -> Result<()> {
         check_cpu().map_err(|error| ApiError::conflict(error.to_string()))?;
         let fetched = self.config.store.fetch(SERVER, &[]).await;
-        fetched.map_err(|error| ApiError::conflict(format!("{error:#}; {OFFLINE_HINT}")))?;
+        fetched.map_err(|error| {
+            ApiError::conflict(format!(
+                "{error:#}; to use a local copy, a cluster admin runs `flynn -a {} run -- /bin/flynn-core mongodb \
+                 import < FILE`",
+                self.config.service
+            ))
+        })?;
         // Databases work without a console. Maintenance tries again, and the console says what is missing.
         if let Err(error) = self.config.store.fetch(SHELL, &[]).await {
             tracing::warn!("{error:#}");

@@ -13,7 +13,8 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 
 use anyhow::Context as _;
-use appliance_driver::{Setup, Volume};
+use appliance_api::VERSION_VARIABLE;
+use appliance_driver::{Setup, Version, Volume};
 use appliance_provider::{ENV, Secret};
 use kit_tasks::{Running, Tasks};
 
@@ -50,6 +51,9 @@ pub async fn start(command: Command, tasks: &Tasks) -> anyhow::Result<Option<Run
 
 async fn start_server(tasks: &Tasks) -> anyhow::Result<Running> {
     let volume = Volume::open("/data".as_ref())?;
+    let version = server_version()?;
+    version.require(ENV.optional(VERSION_VARIABLE).as_deref())?;
+    version.pin(volume.path())?;
     let (service, port) = (ENV.required("FLYNN_MYSQL")?, ENV.number("PORT", PORT)?);
     let config = server::Config {
         id: volume.id().to_owned(),
@@ -66,10 +70,16 @@ async fn start_server(tasks: &Tasks) -> anyhow::Result<Running> {
         http: SocketAddr::from((Ipv4Addr::UNSPECIFIED, port.saturating_add(1))),
         meta: ENV.job_meta(),
         version: "dev".to_owned(),
+        server_version: version.to_string(),
     };
     let engine = server::Mariadb::new(config, tasks)?;
     let discoverd = discoverd_api::Client::from_env()?;
     Ok(appliance_driver::start(driver, volume, engine, discoverd, tasks).await?)
+}
+
+/// The version of the installed server.
+pub fn server_version() -> std::io::Result<Version> {
+    Version::read(std::process::Command::new(installed("sbin/mariadbd")).arg("--no-defaults"), 2)
 }
 
 async fn start_api(tasks: &Tasks) -> anyhow::Result<Running> {

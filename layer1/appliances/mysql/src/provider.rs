@@ -1,4 +1,4 @@
-//! The provider `mysql`: each resource is a database and its user on the shared servers.
+//! The provider `mysql`: each resource is a database and its user on the servers of the provider's app.
 //!
 //! The table `flynn.resources` lists them. Their names are hexadecimal and need no escaping inside quotes.
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 use appliance_api::Timestamp;
 use appliance_provider::{
     ApiError, Connections, Creation, Database, Description, Inventory, MoveStep, Output, Progress,
-    Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret, TunnelClient, failure,
+    Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret, failure,
 };
 use kit_tasks::{Running, Tasks};
 
@@ -216,20 +216,7 @@ impl Provider for Databases {
     const PATH: &'static str = "/databases";
 
     fn describe(&self) -> Description {
-        Description {
-            engine: "MariaDB".to_owned(),
-            url_variable: "MYSQL_URL".to_owned(),
-            password_variable: "MYSQL_PWD".to_owned(),
-            console: ["/bin/flynn-core", "mysql", "console"].map(str::to_owned).into(),
-            dumps: true,
-            // MariaDB's client accepts no URL.
-            tunnel: Some(TunnelClient::new(
-                "mysql://{MYSQL_USER}:{MYSQL_PWD}@127.0.0.1:{port}/{MYSQL_DATABASE}",
-                "MYSQL_PWD={MYSQL_PWD} mariadb --ssl --skip-ssl-verify-server-cert -h 127.0.0.1 -P {port} \
-                 -u {MYSQL_USER} {MYSQL_DATABASE}",
-            )),
-            ..Description::default()
-        }
+        Description::mysql()
     }
 
     async fn ready(&self) -> Result<()> {

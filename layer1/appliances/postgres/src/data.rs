@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::Account;
 use crate::certificate;
 use crate::server::{Installation, ServerError};
-use crate::settings::{Settings, TLS_FILE};
+use crate::settings::{PG_IDENT_CONF, Settings, TLS_FILE};
 
 /// The file that makes a server start as a replica.
 const REPLICA_FILE: &str = "standby.signal";
@@ -81,9 +81,15 @@ impl DataDirectory {
     }
 
     /// Writes the server's configuration and its certificate. The certificate is kept if there is one.
-    pub(crate) fn configure(&self, conf: &str, service: &str) -> Result<(), ServerError> {
+    pub(crate) fn configure(
+        &self,
+        conf: &str,
+        service: &str,
+        is_team_server: bool,
+    ) -> Result<(), ServerError> {
         self.write("postgresql.conf", conf)?;
-        self.write("pg_hba.conf", Settings::pg_hba_conf())?;
+        self.write("pg_ident.conf", PG_IDENT_CONF)?;
+        self.write("pg_hba.conf", &Settings::pg_hba_conf(is_team_server))?;
         let name = format!("leader.{service}.discoverd");
         let tls = certificate::load_or_create(&self.path.join(TLS_FILE), &[&name]);
         self.write(TLS_FILE, &tls.map_err(ServerError::Certificate)?)

@@ -12,6 +12,7 @@ use tokio_postgres::{Client, Config, NoTls, Row, SimpleQueryMessage};
 
 use crate::disk_guard::IS_STOPPED;
 use crate::load::Target;
+use crate::locale::Locale;
 use crate::sql::{self, SqlError};
 
 /// Timeout for an answer. Deleting a large database takes a while.
@@ -46,6 +47,7 @@ pub(crate) async fn create(
     connection: &Connection,
     database: &Database,
     connection_limit: ConnectionLimit,
+    locale: &Locale,
 ) -> Result<(), ApiError> {
     let client = connect(tasks, connection).await?;
     let Database { user, password, name } = database;
@@ -71,9 +73,7 @@ pub(crate) async fn create(
         {
             order(&client, &format!("GRANT pg_use_reserved_connections TO \"{user}\"")).await?;
         }
-        // Nobody can connect to template0, so nobody can block the copy or add to it.
-        let create = format!("CREATE DATABASE \"{name}\" OWNER \"{user}\" TEMPLATE template0");
-        order(&client, &create).await?;
+        create_empty(&client, name, user, locale).await?;
         order(&client, &revoke).await
     };
     let made = made.await;
@@ -82,6 +82,27 @@ pub(crate) async fn create(
         drop(order(&client, &format!("DROP ROLE IF EXISTS \"{user}\"")).await);
     }
     made
+}
+
+/// Nobody can connect to template0, so nobody can block the copy or add to it.
+pub(crate) async fn create_empty(
+    client: &Client,
+    name: &str,
+    owner: &str,
+    locale: &Locale,
+) -> Result<(), ApiError> {
+    let option = sql::literal(locale.name());
+    let create =
+        format!("CREATE DATABASE \"{name}\" OWNER \"{owner}\" TEMPLATE template0 LOCALE {option}");
+    // The first is an unknown locale, and the second one of another encoding.
+    let refusals = [SqlState::WRONG_OBJECT_TYPE, SqlState::INVALID_PARAMETER_VALUE];
+    let created = with_timeout(async {
+        match client.batch_execute(&create).await {
+            Err(error) if error.code().is_some_and(|code| refusals.contains(code)) => Ok(false),
+            result => result.map(|()| true),
+        }
+    });
+    if created.await? { Ok(()) } else { Err(locale.unavailable()) }
 }
 
 /// Closes `postgres` and `template1` to apps; PostgreSQL opens them to every role. Does not wait for replicas.
@@ -114,9 +135,10 @@ pub(crate) async fn usage(client: &Client, name: &str) -> Result<ResourceUsage, 
     let found = rows(client, &question, &[&name]).await?;
     let row = found.first().ok_or_else(|| ApiError::not_found("database not found"))?;
     let stopped = "it is read-only, because it grew while the server's disk was nearly full. Free disk space on \
-         the host, or drop or truncate tables after BEGIN READ WRITE";
+         the host, enlarge a team's server with flynn resource resize, or drop or truncate tables after BEGIN READ WRITE";
     let closed = "it refuses connections, because it kept growing after it was made read-only. Free disk \
-                  space on the host, or drop or truncate tables from flynn -a postgres pg psql";
+                  space on the host, enlarge a team's server with flynn resource resize, or have a cluster admin \
+                  drop or truncate tables from flynn -a SERVER pg psql";
     let problem =
         row.get::<_, bool>(1).then(|| if row.get(2) { closed } else { stopped }.to_owned());
     Ok(ResourceUsage {

@@ -14,9 +14,10 @@ use tokio::process::Command;
 use tokio_postgres::Client;
 
 use crate::Account;
-use crate::databases::{Connection, connect, drop_database, order, rows};
+use crate::databases::{Connection, connect, create_empty, drop_database, order, rows};
 use crate::load::upload::{Mode, unreadable};
 use crate::load::{DUMP_OPTIONS, Target};
+use crate::locale::Locale;
 use crate::server::Installation;
 
 /// The prefixes of the database that is being loaded, and of the one that it replaced.
@@ -50,8 +51,8 @@ pub(crate) async fn load(
     target.restore(database, open(dump, true).await?.reader, mode).await
 }
 
-/// Replaces the database with a new one, which is empty without a dump, and returns warnings. Its settings are kept;
-/// if it has none, it gets those of the dump. All open connections to it are closed.
+/// Replaces the database with a new one, which is empty without a dump, and returns warnings. Its locale and
+/// settings are kept; if it has no settings, it gets those of the dump. All open connections to it are closed.
 pub(crate) async fn replace(
     target: Target<'_>,
     database: &Database,
@@ -62,8 +63,7 @@ pub(crate) async fn replace(
     drop_copies(target, &client, name).await?;
     let staged = Database { name: format!("{STAGED}{name}"), ..database.clone() };
     let restored = async {
-        let create = format!("CREATE DATABASE {STAGED}{name} OWNER \"{user}\" TEMPLATE template0");
-        order(&client, &create).await?;
+        create_empty(&client, &staged.name, user, &Locale::read(&client, name).await?).await?;
         order(&client, &format!("REVOKE ALL ON DATABASE {STAGED}{name} FROM PUBLIC")).await?;
         let Some(dump) = dump else {
             return swap(target, &client, name).await.map(|()| Vec::new());

@@ -57,6 +57,8 @@ pub struct Config {
     /// Whether apps may create extensions that are safe to share. This changes files of the installation, so
     /// it is set only for a server in its own image.
     pub trust_extensions: bool,
+    /// The major version of a team's server. A shared server has none: it runs the version of its data.
+    pub team_version: Option<u32>,
 }
 
 /// Why the server does not run, or not in its role.
@@ -177,19 +179,24 @@ impl Postgres {
         Ok(DataDirectory::new(&self.config.volume, account))
     }
 
+    fn installation(&self) -> Result<Installation, ServerError> {
+        Installation::for_volume(&self.config.volume, self.config.team_version)
+    }
+
     /// Writes the configuration for a role. It is not in force yet.
     fn configure(&mut self, replication: &Replication) -> Result<(), PostgresError> {
         let settings = Settings {
             port: self.config.port,
             socket_dir: self.config.socket_dir.to_string_lossy().into_owned(),
             id: self.config.id.clone(),
-            version: Installation::newest()?.version,
+            version: self.installation()?.version,
             memory: memory::budget(),
             disk: self.disk(),
         };
         (self.replication, self.revision) = (None, self.revision + 1);
         let text = settings.postgresql_conf(replication, self.revision);
-        Ok(self.data()?.configure(&text, &self.config.service)?)
+        let is_team_server = self.config.team_version.is_some();
+        Ok(self.data()?.configure(&text, &self.config.service, is_team_server)?)
     }
 
     /// The size of the data volume, or 0 if it cannot be read.
@@ -200,9 +207,9 @@ impl Postgres {
 
     /// Starts a server that has its configuration.
     async fn start(&mut self) -> Result<(), PostgresError> {
-        let (installation, data) = (Installation::newest()?, self.data()?);
+        let (installation, data) = (self.installation()?, self.data()?);
         if self.config.trust_extensions {
-            extensions::trust(&installation.extensions())?;
+            extensions::trust(&installation.extensions(), self.config.team_version.is_some())?;
         }
         create_owned(&self.config.socket_dir, 0o750, data.account())?;
         // The lock of a killed server may name a process that exists: a zombie, or another one with its id.
@@ -281,7 +288,7 @@ impl Postgres {
             return Err(PostgresError::Incomplete);
         }
         if !data.is_usable() {
-            data.initialize(Installation::newest()?).await?;
+            data.initialize(self.installation()?).await?;
         }
         self.configure(wanted)?;
         self.start().await?;
@@ -327,7 +334,7 @@ impl Postgres {
 
     /// Prepares data that a replica can start with.
     async fn prepare_copy(&mut self, upstream: &Upstream) -> Result<(), PostgresError> {
-        let (installation, data) = (Installation::newest()?, self.data()?);
+        let (installation, data) = (self.installation()?, self.data()?);
         if !data.is_usable() {
             self.approach = Approach::Copy;
         } else if !data.is_replica() && self.approach == Approach::Stream {

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use appliance_api::VERSION_VARIABLE;
 use appliance_provider::{ConfigError, Env};
 use kit_backup::age::{Identity, KeyError};
 use kit_storage::{Storage, StorageError};
@@ -58,8 +59,12 @@ fn connection(
     })
 }
 
+fn team_version(env: &Env<impl Fn(&str) -> Option<String>>) -> Result<Option<u32>, ConfigError> {
+    Ok(Some(env.number(VERSION_VARIABLE, 0)?.into()).filter(|version| *version > 0))
+}
+
 impl peer::Config {
-    /// Reads FLYNN_POSTGRES, EXTERNAL_IP, PGPASSWORD, PORT, HTTP_PORT and the job's identity.
+    /// Reads FLYNN_POSTGRES, EXTERNAL_IP, PGPASSWORD, PORT, HTTP_PORT, DATABASE_VERSION and the job's identity.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Env(get);
         let port = env.number("PORT", DATABASE_PORT)?;
@@ -74,6 +79,7 @@ impl peer::Config {
             account: None,
             password: Secret(env.required("PGPASSWORD")?),
             trust_extensions: true,
+            team_version: team_version(&env)?,
             meta: env.job_meta(),
             version: "dev".to_owned(),
         })
@@ -81,7 +87,7 @@ impl peer::Config {
 }
 
 impl provision::Config {
-    /// Reads PORT, FLYNN_POSTGRES, PGHOST, PGPORT, PGUSER, PGPASSWORD, APP_CONNECTIONS and KEEP_REMOVED_DAYS.
+    /// Reads PORT, FLYNN_POSTGRES, PGHOST, PGPORT, PGUSER, PGPASSWORD, APP_CONNECTIONS, DATABASE_VERSION and KEEP_REMOVED_DAYS.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Env(get);
         let service = env.optional("FLYNN_POSTGRES").unwrap_or_else(|| SERVICE.to_owned());
@@ -90,6 +96,7 @@ impl provision::Config {
             connection: connection(&env, &service)?,
             service,
             app_connections: env.number("APP_CONNECTIONS", APP_CONNECTIONS)?,
+            is_team_server: team_version(&env)?.is_some(),
         })
     }
 }
@@ -144,6 +151,10 @@ mod tests {
     fn the_provisioner_finds_the_primary_by_name() {
         let config = provision::Config::from_env(lookup(&[("PGPASSWORD", "secret")])).unwrap();
         assert_eq!(config.connection.host, "leader.postgres.discoverd");
+        let team = lookup(&[("PGPASSWORD", "secret"), ("DATABASE_VERSION", "15")]);
+        assert!(
+            provision::Config::from_env(team).unwrap().is_team_server && !config.is_team_server
+        );
         let bad = lookup(&[("PGPASSWORD", "secret"), ("PORT", "x")]);
         let error = provision::Config::from_env(bad).unwrap_err();
         assert_eq!(error.to_string(), "PORT=\"x\" is not a number from 0 to 65535");

@@ -9,8 +9,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-/// Extensions that give an app no access beyond its own database. `dblink` and `postgres_fdw` are excluded,
-/// because they open connections from the server's network.
+/// Extensions that give an app no access beyond its own database.
 const SAFE_EXTENSIONS: [&str; 10] = [
     "earthdistance",
     "pg_prewarm",
@@ -24,8 +23,17 @@ const SAFE_EXTENSIONS: [&str; 10] = [
     "vector",
 ];
 
-/// Extensions with tables that are part of an app's dumps, so that their creator must be able to write them.
-const GRANTS: [(&str, &str); 3] = [
+/// Extensions for a team's server only. The first two open connections from the server's network, which on a shared
+/// server reaches the platform. `pg_partman` runs statements that it builds from the app's tables.
+const TEAM_EXTENSIONS: [&str; 3] = ["dblink", "postgres_fdw", "pg_partman"];
+
+/// What the creator of an extension needs in order to use it, and to restore the tables that are part of its dumps.
+const GRANTS: [(&str, &str); 8] = [
+    ("dblink", "USAGE ON FOREIGN DATA WRAPPER dblink_fdw"),
+    ("pg_partman", "SELECT, INSERT, UPDATE, DELETE ON @extschema@.part_config"),
+    ("pg_partman", "SELECT, INSERT, UPDATE, DELETE ON @extschema@.part_config_sub"),
+    ("pg_partman", "SELECT ON @extschema@.table_privs"),
+    ("postgres_fdw", "USAGE ON FOREIGN DATA WRAPPER postgres_fdw"),
     ("postgis", "SELECT, INSERT, UPDATE, DELETE ON @extschema@.spatial_ref_sys"),
     ("postgis_topology", "SELECT, INSERT, UPDATE, DELETE ON topology.topology, topology.layer"),
     ("postgis_topology", "SELECT, UPDATE ON SEQUENCE topology.topology_id_seq"),
@@ -38,10 +46,13 @@ const MOVE: &str = include_str!("extensions/move.sql");
 const UPDATE: &str = include_str!("extensions/update.sql");
 
 /// Makes the safe extensions in `directory` available to apps. Those that are not installed are skipped.
-pub(crate) fn trust(directory: &Path) -> io::Result<()> {
+pub(crate) fn trust(directory: &Path, is_team_server: bool) -> io::Result<()> {
+    reserve_for_superuser(&directory.join("pg_partman.control"))?;
     let wrapped = directory.join(WRAPPED);
     let settings = format!("directory = '{}'\ntrusted = true\n", wrapped.display());
-    for name in SAFE_EXTENSIONS {
+    for name in
+        SAFE_EXTENSIONS.into_iter().chain(TEAM_EXTENSIONS.into_iter().filter(|_| is_team_server))
+    {
         let path = directory.join(format!("{name}.control"));
         let control = match fs::read_to_string(&path) {
             Ok(control) if control.ends_with(&settings) => continue,
@@ -71,6 +82,16 @@ pub(crate) fn trust(directory: &Path) -> io::Result<()> {
         fs::write(&path, format!("{}\n{settings}", control.trim_end()))?;
     }
     Ok(())
+}
+
+/// A script that runs as the app could call the app's code, which could then give the superuser's `pg_dump` a condition
+/// to run (`pg_extension_config_dump`). So the app never runs a script itself.
+fn reserve_for_superuser(control: &Path) -> io::Result<()> {
+    match fs::read_to_string(control) {
+        Ok(text) => fs::write(control, text.replace("superuser = false", "superuser = true")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 fn file_name(name: &str, versions: &str) -> String {
@@ -151,6 +172,8 @@ mod tests {
         let control = "default_version = '1.2'";
         for (name, text) in [
             ("dblink.control", control),
+            ("dblink--1.2.sql", "first;"),
+            ("pg_partman.control", "superuser = false"),
             ("vector.control", control),
             ("postgis_topology.control", control),
             ("postgis_topology--1.0.sql", "first;\nSELECT topology.AddToSearchPath('topology');"),
@@ -160,9 +183,10 @@ mod tests {
             fs::write(file(name), text).unwrap();
         }
         for _ in 0..2 {
-            trust(directory.path()).unwrap();
+            trust(directory.path(), false).unwrap();
         }
         assert_eq!(read("dblink.control"), control);
+        assert_eq!(read("pg_partman.control"), "superuser = true");
         assert_eq!(read("vector.control"), control, "it has no script to wrap");
         assert_eq!(
             read("postgis_topology.control"),

@@ -15,6 +15,7 @@ pub mod engine;
 mod environment;
 mod extensions;
 pub mod load;
+mod locale;
 mod moves;
 mod orphans;
 pub mod peer;

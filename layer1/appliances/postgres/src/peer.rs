@@ -3,13 +3,14 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use appliance_driver::{Setup, Volume};
+use appliance_driver::{Setup, Version, Volume};
 use discoverd_api::Client;
 use kit_tasks::{Running, Tasks};
 
 use crate::Account;
 use crate::databases::Secret;
 use crate::engine::{self, Postgres};
+use crate::server::Installation;
 use crate::{disk_guard, orphans, query_guard, slots};
 
 /// The metadata key of a peer's persistent id.
@@ -36,6 +37,8 @@ pub struct Config {
     /// Whether apps may create extensions that are safe to share. This changes files of the installation, so
     /// it is set only for a server in its own image.
     pub trust_extensions: bool,
+    /// The major version of a team's server. A shared server has none: it runs the version of its data.
+    pub team_version: Option<u32>,
     /// Further metadata of the instance, such as FLYNN_JOB_ID.
     pub meta: Vec<(String, String)>,
     /// The version shown on the status page.
@@ -44,6 +47,10 @@ pub struct Config {
 
 /// Starts the peer. Its API listens at once; the server starts as soon as it may.
 pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io::Result<Running> {
+    // With the wrong image, the job exits before it joins the cluster, so that its deployment is rolled back.
+    let installation = Installation::for_volume(&config.volume, config.team_version);
+    let program = installation.map_err(std::io::Error::other)?.program("postgres");
+    let version = Version::read(&mut std::process::Command::new(program), 1)?;
     orphans::become_subreaper()?;
     let volume = Volume::open(&config.volume)?;
     let socket_dir = config.socket_dir.to_string_lossy().into_owned();
@@ -64,6 +71,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
         account: config.account,
         password: config.password,
         trust_extensions: config.trust_extensions,
+        team_version: config.team_version,
     };
     let settings = appliance_driver::Config {
         service: config.service,
@@ -73,6 +81,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
         http: config.http,
         meta: config.meta,
         version: config.version,
+        server_version: version.to_string(),
     };
     let server = Postgres::new(server, &tasks.child("postgres-connections"));
     appliance_driver::start(settings, volume, server, discoverd, tasks).await

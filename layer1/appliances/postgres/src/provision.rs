@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
+use appliance_api::provider::LOCALE_VARIABLE;
 pub use appliance_provider::Secret;
 use appliance_provider::{
     Creation, Database, Description, DirectoryFormat, Inventory, MoveStep, Output, Progress,
-    Provider, Provisioned, RemovedResource, ResourceUsage, Result, TunnelClient,
+    Provider, Provisioned, RemovedResource, ResourceUsage, Result,
 };
 use kit_tasks::{Running, Tasks};
 use tokio_postgres::Client;
@@ -13,6 +14,7 @@ use tokio_postgres::Client;
 pub use crate::databases::Connection;
 use crate::databases::{self, ConnectionLimit};
 use crate::load::Target;
+use crate::locale::Locale;
 use crate::{dumps, moves, removed, retired, revocation};
 
 const PASSWORD: &str = "PGPASSWORD";
@@ -27,6 +29,8 @@ pub struct Config {
     pub connection: Connection,
     /// Most connections to one app's database.
     pub app_connections: u16,
+    /// Whether the server belongs to a team, and is not the platform's.
+    pub is_team_server: bool,
 }
 
 #[derive(Debug)]
@@ -50,15 +54,20 @@ impl Provisioner {
         databases::connect(&self.tasks, &self.config.connection).await
     }
 
-    async fn create_database(&self, database: &Database, platform: bool) -> Result<()> {
+    async fn create_database(
+        &self,
+        database: &Database,
+        platform: bool,
+        locale: &Locale,
+    ) -> Result<()> {
         let limit = match platform {
             true => ConnectionLimit::Platform,
             false => ConnectionLimit::AtMost(self.config.app_connections),
         };
-        databases::create(&self.tasks, &self.config.connection, database, limit).await
+        databases::create(&self.tasks, &self.config.connection, database, limit, locale).await
     }
 
-    fn resource(&self, database: &Database) -> Provisioned {
+    fn resource(&self, database: &Database, locale: &Locale) -> Provisioned {
         let Connection { host, port, .. } = &self.config.connection;
         let Database { user, password, name } = database;
         let url = format!("postgres://{user}:{}@{host}:{port}/{name}", password.0);
@@ -70,7 +79,9 @@ impl Provisioner {
             ("PGDATABASE", name.clone()),
             ("DATABASE_URL", url),
         ];
-        let env = env.map(|(name, value)| (name.to_owned(), value)).into();
+        let locale = locale.variable().map(|name| (LOCALE_VARIABLE, name.to_owned()));
+        let env = env.into_iter().chain(locale);
+        let env = env.map(|(name, value)| (name.to_owned(), value)).collect();
         Provisioned { id: database.id(), env }
     }
 }
@@ -79,20 +90,10 @@ impl Provider for Provisioner {
     const PATH: &'static str = "/databases";
     const DIRECTORY_FORMAT: DirectoryFormat =
         DirectoryFormat { suffixes: &["toc.dat"], is_tree: false };
+    const HAS_LOCALES: bool = true;
 
     fn describe(&self) -> Description {
-        Description {
-            engine: "PostgreSQL".to_owned(),
-            url_variable: "DATABASE_URL".to_owned(),
-            password_variable: PASSWORD.to_owned(),
-            console: vec!["psql".to_owned()],
-            dumps: true,
-            notice: None,
-            tunnel: Some(TunnelClient::new(
-                "postgres://{PGUSER}:{PGPASSWORD}@127.0.0.1:{port}/{PGDATABASE}?sslmode=require",
-                "psql '{url}'",
-            )),
-        }
+        Description::postgres()
     }
 
     async fn ready(&self) -> Result<()> {
@@ -100,12 +101,16 @@ impl Provider for Provisioner {
     }
 
     async fn create(&self, creation: &Creation) -> Result<Provisioned> {
-        self.create_database(&creation.database, creation.platform).await?;
-        Ok(self.resource(&creation.database))
+        // The platform's server may run an earlier release again after a rollback, which has no other locale.
+        let default = self.config.is_team_server.then_some(Locale::TEAM_DEFAULT);
+        let locale = Locale::parse(creation.locale.as_deref().or(default))?;
+        self.create_database(&creation.database, creation.platform, &locale).await?;
+        Ok(self.resource(&creation.database, &locale))
     }
 
     async fn recreate(&self, resource: &Provisioned, _servers: u32) -> Result<()> {
-        self.create_database(&Database::from_resource(resource, PASSWORD)?, false).await
+        let locale = Locale::parse(resource.env.get(LOCALE_VARIABLE).map(String::as_str))?;
+        self.create_database(&Database::from_resource(resource, PASSWORD)?, false, &locale).await
     }
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
@@ -116,8 +121,9 @@ impl Provider for Provisioner {
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
         let (user, name) = Database::parse_id(&resource.id)?;
         let database = Database { user, password, name };
+        let locale = Locale::read(&self.connect().await?, &database.name).await?;
         revocation::rotate(self.target(), &database).await?;
-        Ok(self.resource(&database))
+        Ok(self.resource(&database, &locale))
     }
 
     async fn remove(&self, id: &str) -> Result<()> {
@@ -132,8 +138,10 @@ impl Provider for Provisioner {
     async fn undo_removal(&self, id: &str, password: Secret) -> Result<Provisioned> {
         let (user, name) = Database::parse_id(id)?;
         let database = Database { user, password, name };
-        removed::restore(&self.connect().await?, &database).await?;
-        Ok(self.resource(&database))
+        let client = self.connect().await?;
+        let locale = Locale::read(&client, &database.name).await?;
+        removed::restore(&client, &database).await?;
+        Ok(self.resource(&database, &locale))
     }
 
     async fn destroy(&self, id: &str) -> Result<()> {

@@ -29,14 +29,36 @@ pub(crate) struct Installation {
 }
 
 impl Installation {
-    /// The newest version installed on a Debian system.
+    /// The newest version installed on a Debian system, for client programs. A server runs [`Self::for_volume`].
     pub(crate) fn newest() -> Result<Self, ServerError> {
-        let versions = std::fs::read_dir(usr().join("lib/postgresql"));
-        let versions = versions.map_err(|_| ServerError::NotInstalled)?;
-        let numbers =
-            versions.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        let version = numbers.max().ok_or(ServerError::NotInstalled)?;
+        let version = installed_versions().into_iter().max().ok_or(ServerError::NotInstalled)?;
         Ok(Self { version })
+    }
+
+    /// The version of the data on `volume`, even if a newer one is installed. A volume without data gets the `pinned`
+    /// version, or else the oldest, which is that of its peers.
+    pub(crate) fn for_volume(volume: &Path, pinned: Option<u32>) -> Result<Self, ServerError> {
+        let stored = std::fs::read_to_string(volume.join("db/PG_VERSION")).ok();
+        Self::select(
+            &installed_versions(),
+            stored.and_then(|text| text.trim().parse().ok()),
+            pinned,
+        )
+    }
+
+    fn select(
+        installed: &[u32],
+        data: Option<u32>,
+        pinned: Option<u32>,
+    ) -> Result<Self, ServerError> {
+        if let Some((data, pinned)) = data.zip(pinned).filter(|(data, pinned)| data != pinned) {
+            return Err(ServerError::OtherVersion { data, pinned });
+        }
+        match data.or(pinned).or(installed.iter().copied().min()) {
+            Some(version) if installed.contains(&version) => Ok(Self { version }),
+            Some(version) => Err(ServerError::VersionNotInstalled(version)),
+            None => Err(ServerError::NotInstalled),
+        }
     }
 
     /// The directory with the control files of extensions.
@@ -54,6 +76,11 @@ impl Installation {
     }
 }
 
+fn installed_versions() -> Vec<u32> {
+    let entries = std::fs::read_dir(usr().join("lib/postgresql")).into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
+}
+
 /// The prefix under which PostgreSQL is installed.
 fn usr() -> PathBuf {
     let bin = std::env::var_os(TEST_BIN).map(PathBuf::from).unwrap_or_default();
@@ -66,6 +93,16 @@ pub enum ServerError {
     /// PostgreSQL is not installed in the image.
     #[error("PostgreSQL not found in /usr/lib/postgresql: is its package in the image?")]
     NotInstalled,
+    #[error(
+        "the server is pinned to PostgreSQL {0}, which its image lacks: roll back to its previous release, and move \
+         the databases to a server of the new version"
+    )]
+    VersionNotInstalled(u32),
+    #[error(
+        "the server's data is of PostgreSQL {data}, but DATABASE_VERSION is {pinned}: roll back to its previous \
+         release, and move the databases to a server of the new version"
+    )]
+    OtherVersion { data: u32, pinned: u32 },
     /// A file operation failed.
     #[error("cannot {doing} {path}")]
     File {
@@ -215,10 +252,32 @@ fn command_as(program: &Path, account: Account) -> Command {
     let mut command = Command::new(program);
     command.uid(account.uid).gid(account.gid).current_dir("/");
     command.env_clear().env("LC_ALL", "C.UTF-8").env("PATH", "/usr/bin:/bin");
+    if std::env::var_os(TEST_BIN).is_some() {
+        command.env("LOCPATH", usr().join("lib/locale"));
+    }
     command.kill_on_drop(true);
     let with_driver = || rustix::process::set_parent_process_death_signal(Some(Signal::QUIT));
     // SAFETY: the closure makes one system call and allocates nothing. The server must not outlive this
     // process, because the next one would find the data directory in use.
     unsafe { command.pre_exec(move || with_driver().map_err(std::io::Error::from)) };
     command
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_installed_version_is_never_chosen() {
+        let select =
+            |data, pinned| Installation::select(&[18, 17], data, pinned).map(|it| it.version);
+        for (data, pinned, version) in
+            [(Some(17), None, 17), (None, None, 17), (None, Some(18), 18), (Some(18), Some(18), 18)]
+        {
+            assert_eq!(select(data, pinned).unwrap(), version);
+        }
+        assert!(matches!(select(Some(15), None), Err(ServerError::VersionNotInstalled(15))));
+        assert!(matches!(select(None, Some(19)), Err(ServerError::VersionNotInstalled(19))));
+        assert!(matches!(select(Some(17), Some(18)), Err(ServerError::OtherVersion { .. })));
+    }
 }

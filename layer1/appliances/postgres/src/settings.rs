@@ -4,10 +4,12 @@ use kit_units::Bytes;
 
 use crate::replication::{REVISION, Replication};
 
-/// The total number of connections.
+/// The total number of connections. It does not follow the memory: a replica with fewer than its primary stops.
 const CONNECTIONS: u64 = 400;
 /// The file with certificate and key in the data directory.
 pub(crate) const TLS_FILE: &str = "tls.pem";
+/// The text of `pg_ident.conf`. The driver runs as root, and the server does not.
+pub(crate) const PG_IDENT_CONF: &str = "driver root postgres\n";
 /// The first version that can reserve connections for a role.
 const HAS_RESERVED_CONNECTIONS: u32 = 16;
 /// Ends queries, locks and connections of clients that are gone. For a host that lost power, the kernel's defaults
@@ -68,7 +70,6 @@ impl Settings {
              recovery_init_sync_method = syncfs\n\
              synchronous_commit = on\n\
              max_wal_senders = 15\n\
-             wal_keep_size = 256MB\n\
              wal_log_hints = on\n\
              wal_sender_timeout = 10s\n\
              wal_receiver_timeout = 10s\n\
@@ -100,12 +101,15 @@ impl Settings {
             format!("{}MB", bytes / Bytes::mib(1).0)
         };
         let buffers = part(4, Bytes::mib(32), Bytes::gib(16));
+        // Unlike the other buffers, these take their memory at the start.
+        let log = part(256, Bytes::mib(2), Bytes::mib(16));
         let cache = part(2, Bytes::mib(128), Bytes::gib(1024));
         let parallel = part(8, Bytes::mib(64), Bytes::gib(4));
         let sort = part(2 * CONNECTIONS, Bytes::mib(4), Bytes::mib(64));
         let maintenance = part(16, Bytes::mib(64), Bytes::gib(1));
         format!(
             "shared_buffers = {buffers}\n\
+             wal_buffers = {log}\n\
              effective_cache_size = {cache}\n\
              min_dynamic_shared_memory = {parallel}\n\
              dynamic_shared_memory_type = posix\n\
@@ -115,26 +119,35 @@ impl Settings {
         )
     }
 
-    /// Limits that leave room for others: for the log that is kept for a replica that is away, and for the temporary
-    /// files of one connection. A transaction that is left open would keep every deleted row of all databases.
+    /// Limits that fit the volume: for the log between checkpoints, for the log that is kept for a replica that is
+    /// down, and for the temporary files of one connection.
+    /// A transaction that is left open would keep every deleted row of all databases.
     fn disk_settings(&self) -> String {
         let part = |of: u64, least: Bytes, most: Bytes| {
             (self.disk.0 / of).clamp(least.0, most.0) / Bytes::mib(1).0
         };
         format!(
-            "max_slot_wal_keep_size = {}MB\n\
+            "max_wal_size = {}MB\n\
+             wal_keep_size = {}MB\n\
+             max_slot_wal_keep_size = {}MB\n\
              temp_file_limit = {}MB\n\
              idle_in_transaction_session_timeout = 1d\n",
-            part(10, Bytes::mib(512), Bytes::gib(16)),
-            part(5, Bytes::gib(1), Bytes::gib(1024)),
+            part(8, Bytes::mib(128), Bytes::gib(1)),
+            part(16, Bytes::mib(64), Bytes::mib(256)),
+            part(10, Bytes::mib(256), Bytes::gib(16)),
+            part(5, Bytes::mib(128), Bytes::gib(1024)),
         )
     }
 
-    /// The text of `pg_hba.conf`: only connections over the Unix socket need no password.
-    pub(crate) fn pg_hba_conf() -> &'static str {
-        "local all         postgres              trust\n\
-         host  all         all         0.0.0.0/0 scram-sha-256\n\
-         host  replication flynn       0.0.0.0/0 scram-sha-256\n"
+    /// The text of `pg_hba.conf`: only connections over the Unix socket need no password. A team's server accepts
+    /// those only from the driver, because its apps can make the server connect to itself with `dblink`.
+    pub(crate) fn pg_hba_conf(is_team_server: bool) -> String {
+        let local = if is_team_server { "peer map=driver" } else { "trust" };
+        format!(
+            "local all         postgres              {local}\n\
+             host  all         all         0.0.0.0/0 scram-sha-256\n\
+             host  replication flynn       0.0.0.0/0 scram-sha-256\n"
+        )
     }
 }
 
@@ -143,8 +156,11 @@ mod tests {
     use super::*;
 
     fn text(version: u32, memory: Bytes) -> String {
+        text_with_disk(version, memory, Bytes::gib(50))
+    }
+
+    fn text_with_disk(version: u32, memory: Bytes, disk: Bytes) -> String {
         let (socket_dir, id) = ("/run/x".to_owned(), "me".to_owned());
-        let disk = Bytes::gib(50);
         let replication = Replication::Primary { sync: None, writable: true };
         Settings { port: 5432, socket_dir, id, version, memory, disk }
             .postgresql_conf(&replication, 7)
@@ -160,7 +176,8 @@ mod tests {
 
     #[test]
     fn nobody_comes_in_over_the_network_without_a_password() {
-        let network = Settings::pg_hba_conf().lines().filter(|line| line.starts_with("host"));
+        let text = Settings::pg_hba_conf(false);
+        let network = text.lines().filter(|line| line.starts_with("host"));
         assert!(network.clone().count() > 0);
         assert!(network.into_iter().all(|line| line.ends_with("scram-sha-256")));
     }
@@ -186,6 +203,19 @@ mod tests {
         let text = text(17, Bytes::gib(1));
         assert!(text.contains("\ntemp_file_limit = 10240MB\n"), "{text}");
         assert!(text.contains("\nmax_slot_wal_keep_size = 5120MB\n"), "{text}");
+    }
+
+    #[test]
+    fn the_log_and_temporary_files_fit_on_a_small_volume() {
+        let text = text_with_disk(17, Bytes::gib(1), Bytes::gib(2));
+        for line in [
+            "max_wal_size = 256MB",
+            "wal_keep_size = 128MB",
+            "max_slot_wal_keep_size = 256MB",
+            "temp_file_limit = 409MB",
+        ] {
+            assert!(text.contains(&format!("\n{line}\n")), "{text}");
+        }
     }
 
     #[test]

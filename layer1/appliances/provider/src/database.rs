@@ -36,6 +36,12 @@ pub struct Creation {
     pub servers: u32,
     /// The id of a resource whose limits these servers get.
     pub limits_of: Option<String>,
+    /// The team to which these servers belong.
+    pub team: Option<String>,
+    /// The memory limit of each of these servers, in bytes.
+    pub memory: Option<u64>,
+    /// How the database sorts text. Set only if [`Provider::HAS_LOCALES`](crate::Provider::HAS_LOCALES).
+    pub locale: Option<String>,
 }
 
 /// A database with the name and password of its owner. Each has 32 hexadecimal digits and needs no escaping.

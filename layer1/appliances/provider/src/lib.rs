@@ -43,6 +43,8 @@ pub trait Provider: Send + Sync + 'static {
     const PATH: &'static str;
     /// How to recognize a dump of several files in an uploaded archive. By default, a dump is one file.
     const DIRECTORY_FORMAT: DirectoryFormat = DirectoryFormat { suffixes: &[], is_tree: false };
+    /// Whether a new database can be given a locale.
+    const HAS_LOCALES: bool = false;
 
     fn describe(&self) -> Description;
 

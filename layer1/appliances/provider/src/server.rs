@@ -237,8 +237,12 @@ async fn create<P: Provider>(
     let key = headers.get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
     let database = key.map_or_else(Database::random, Database::from_key);
     let id = database.id();
-    let ProvisionRequest { platform, servers, limits_of, .. } = request;
-    let creation = Creation { database, platform, servers: servers.max(1), limits_of };
+    let ProvisionRequest { platform, servers, limits_of, locale, team, memory, .. } = request;
+    if locale.is_some() && !P::HAS_LOCALES {
+        return Err(ApiError::validation("locale", "is supported only for PostgreSQL"));
+    }
+    let servers = servers.max(1);
+    let creation = Creation { database, platform, servers, limits_of, team, memory, locale };
     server
         .change(&id, |server| async move { server.provider.create(&creation).await })
         .await

@@ -17,7 +17,7 @@ use discoverd_api::{DiscoverdResolver, Instance};
 use kit_http::{ClientError, Request};
 use tokio_util::io::ReaderStream;
 
-use self::apps::{Apps, Name};
+use self::apps::{Apps, Name, NewServers};
 use crate::connection::Connection;
 use crate::{ADMIN, PASSWORD_VARIABLE, PORT, SERVICE_VARIABLE, server};
 
@@ -64,9 +64,9 @@ impl Redis {
         name: &Name,
         password: &str,
         servers: u32,
-        limits_of: Option<&Name>,
+        new: &NewServers,
     ) -> Result<Provisioned> {
-        self.apps.run(name, password, servers, limits_of).await?;
+        self.apps.run(name, password, servers, new).await?;
         let started = Instant::now();
         loop {
             match self.check_open(name, password).await {
@@ -147,8 +147,8 @@ impl Provider for Redis {
         let name = Name::from_id(&format!("{}/{}", Self::PATH, creation.database.name))?;
         let is_new = self.apps.find(&name).await?.is_none();
         let limits_of = creation.limits_of.as_deref().map(Name::from_id).transpose()?;
-        let password = &creation.database.password.0;
-        let opened = self.open(&name, password, creation.servers, limits_of.as_ref()).await;
+        let new = NewServers { team: creation.team.clone(), memory: creation.memory, limits_of };
+        let opened = self.open(&name, &creation.database.password.0, creation.servers, &new).await;
         // No resource would refer to the app, and the controller protects it from deletion.
         if is_new
             && opened.is_err()
@@ -163,7 +163,7 @@ impl Provider for Redis {
         let (name, password) =
             (Name::from_id(&resource.id)?, variable(resource, PASSWORD_VARIABLE)?);
         self.apps.clear_removal(&name).await?;
-        self.open(&name, password, servers, None).await.map(drop)
+        self.open(&name, password, servers, &NewServers::default()).await.map(drop)
     }
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
@@ -196,8 +196,8 @@ impl Provider for Redis {
 
     async fn undo_removal(&self, id: &str, password: Secret) -> Result<Provisioned> {
         let name = Name::from_id(id)?;
-        let opened =
-            self.open(&name, &password.0, self.apps.former_servers(&name).await?, None).await?;
+        let servers = self.apps.former_servers(&name).await?;
+        let opened = self.open(&name, &password.0, servers, &NewServers::default()).await?;
         self.apps.clear_removal(&name).await?;
         Ok(opened)
     }

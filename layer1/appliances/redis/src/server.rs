@@ -13,7 +13,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use appliance_driver::{Setup, Volume};
+use appliance_driver::{Setup, Version, Volume};
 use discoverd_api::{Client, Instance};
 use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
@@ -34,6 +34,8 @@ pub(crate) fn api_url(server: &Instance) -> Option<String> {
 
 /// Starts the peer. Its APIs listen at once; Valkey starts when the cluster state gives it a role.
 pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> io::Result<Running> {
+    let version = Version::read(&mut std::process::Command::new(&config.program), 1)?;
+    version.pin(&config.volume)?;
     let data = Data::open(&config.volume, config.account)?;
     let volume = Volume::open(&data.peer_directory())?;
     let listen = |offset| SocketAddr::new(config.listen, config.port.saturating_add(offset));
@@ -45,6 +47,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> io::Resu
         http: listen(1),
         meta: config.meta.clone(),
         version: "dev".to_owned(),
+        server_version: version.to_string(),
     };
     let listener = TcpListener::bind(listen(API_PORT_OFFSET)).await?;
     let node = Arc::new(Mutex::new(Node::new(config.clone(), data.clone(), volume.id())));

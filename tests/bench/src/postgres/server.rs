@@ -158,6 +158,7 @@ pub(crate) async fn run_peer(volume: PathBuf, port: u16) -> anyhow::Result<()> {
         account: None,
         password: provision::Secret(PASSWORD.to_owned()),
         trust_extensions: false,
+        team_version: None,
         meta: Vec::new(),
         version: "bench".to_owned(),
     };

@@ -33,7 +33,11 @@ fn documented_extensions_are_created_and_copied() {
         let extensions = migration.len();
         migration.push(
             "CREATE TABLE places AS SELECT ST_Point(1, 2) AS place, '[3,4]'::vector AS embedding; \
-             SELECT CreateTopology('roads')"
+             SELECT CreateTopology('roads'); \
+             CREATE TABLE events (day date NOT NULL) PARTITION BY RANGE (day); \
+             SELECT create_parent('public.events', 'day', '1 day'); \
+             CREATE SERVER remote FOREIGN DATA WRAPPER postgres_fdw; \
+             CREATE FOREIGN TABLE far (n int) SERVER remote"
                 .to_owned(),
         );
         platform.sql(app, &migration.join("; "))?;
@@ -46,6 +50,9 @@ fn documented_extensions_are_created_and_copied() {
         for name in [app, copy] {
             let found = platform.sql(name, query)?;
             ensure!(found.trim() == format!("{extensions}|POINT(1 2)|5|roads"), "{name}: {found}");
+            let query = "SELECT parent_table, ftrelid::regclass FROM part_config, pg_foreign_table";
+            let found = platform.sql(name, query)?;
+            ensure!(found.trim() == "public.events|far", "{name}: {found}");
             platform.flynn(&["-a", name, "delete", "-y"])?;
         }
         Ok(())

@@ -9,6 +9,7 @@ use serde_json::json;
 use super::replica_set::{self, Founding, Membership, Set};
 use super::{META_DISK, META_INITIALIZED, META_NAME, Member, Registry, guard, meta, name_service};
 use crate::extjson::items;
+use crate::packages::available_update;
 use crate::users::ADMIN;
 use crate::wire::{self, Connection, code};
 
@@ -130,6 +131,7 @@ impl Control<'_> {
             Some(_) => None,
         };
         let position = seat.filter(|seat| seat.has_data()).map(|seat| seat.position);
+        let version = member.version.get();
         member.status.send_replace(Status {
             peer: PeerStatus {
                 id: member.id().to_owned(),
@@ -149,6 +151,11 @@ impl Control<'_> {
                     !matches!(view, View::Empty)
                         && seat.is_none_or(|seat| seat.state != "STARTUP2"),
                 ),
+                version: version.map(ToString::to_string).unwrap_or_default(),
+                newer_version: version
+                    .and_then(available_update)
+                    .map(|it| it.to_string())
+                    .unwrap_or_default(),
                 user_exists: position.is_some(),
                 read_write: role == "primary",
                 ..DatabaseStatus::default()

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use appliance_api::driver::api_url;
+use appliance_driver::{disk, memory};
 use appliance_provider::tool;
 use kit_backoff::Backoff;
 use rustix::process::{Pid, Signal, kill_process};
@@ -18,7 +19,7 @@ use tokio::process::{Child, ChildStdout, Command};
 use super::control::Restart;
 use super::{META_ID, Member, REPLICA_SET, control, guard, meta, name_service};
 use crate::extjson::text;
-use crate::packages::{SERVER, check_cpu};
+use crate::packages::{TUNABLES, available_update, check_cpu, installed_version};
 
 /// The shortest and the longest delay before a restart.
 const RESTART_DELAY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
@@ -29,6 +30,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(170);
 const DATA: &str = "db";
 const DISCARDED: &str = "db.discarded";
 const MIB: u64 = 1 << 20;
+/// The smallest and the largest operation log. It gets an eighth of the volume, when it is created.
+const OPLOG_MIB: (u64, u64) = (128, 990);
 /// The id of the one informational log line that is kept. Others, such as slow queries, contain the data of apps.
 const STATE_TRANSITION: u64 = 21358;
 const PARAMETERS: [&str; 6] = [
@@ -98,19 +101,32 @@ async fn spawn(member: &Member) -> anyhow::Result<Child> {
     command.spawn().context("cannot start mongod")
 }
 
-/// The server stays on the volume, so that restarts and updates download nothing.
+/// The server stays on the volume, so that a restart downloads nothing. A job tries once to replace it with a later
+/// release of its major version, and keeps it if that is unavailable.
 async fn install(member: &Member) -> anyhow::Result<PathBuf> {
     let program = member.store.directory.join("mongod");
-    if program.exists() {
+    if member.version.get().is_some() {
         return Ok(program);
     }
+    if !program.exists() {
+        download(member, &program).await?;
+    }
+    let mut version = installed_version(&program).await?;
+    if let Some(newer) = available_update(&version) {
+        match download(member, &program).await {
+            Ok(()) => version = newer,
+            Err(error) => tracing::warn!("cannot update MongoDB {version} to {newer}: {error:#}"),
+        }
+    }
+    member.version.get_or_init(|| version);
+    Ok(program)
+}
+
+async fn download(member: &Member, program: &Path) -> anyhow::Result<()> {
     member.registry.subscribe().wait_for(|registry| registry.is_complete).await?;
     let mut jobs: Vec<_> = member.registry.borrow().instances.iter().filter_map(api_url).collect();
     jobs.extend(member.config.provider.clone());
-    member.store.fetch(SERVER, &jobs).await?;
-    let (store, target) = (member.store.clone(), program.clone());
-    tokio::task::spawn_blocking(move || store.unpack_server(&target)).await??;
-    Ok(program)
+    member.store.install_server(program, &jobs).await
 }
 
 /// Makes the member's name resolve to this job alone. `mongod` looks for itself in the set only when it starts.
@@ -147,13 +163,13 @@ fn command(member: &Member, program: &Path) -> io::Result<Command> {
     }
     let mut command = tool::command(program);
     command.uid(account.uid).gid(account.gid).stdout(Stdio::piped());
-    // The server's allocator can crash on some kernels if it manages restartable sequences itself.
-    command.env("GLIBC_TUNABLES", "glibc.pthread.rseq=1");
+    command.env(TUNABLES.0, TUNABLES.1);
     command.arg("--dbpath").arg(data).arg("--keyFile").arg(key);
     command.args(["--replSet", REPLICA_SET, "--port", &config.address.port().to_string()]);
     command.args(["--bind_ip_all", "--nounixsocket", "--quiet"]);
-    command.args(["--oplogSize", "990", "--maxConns", "3000"]);
-    let cache = cache_size(memory_budget()) as f64 / (1024 * MIB) as f64;
+    let oplog = (disk::free_and_size(&config.volume)?.1 / 8 / MIB).clamp(OPLOG_MIB.0, OPLOG_MIB.1);
+    command.args(["--oplogSize", &oplog.to_string(), "--maxConns", "3000"]);
+    let cache = cache_size(memory::budget().0) as f64 / (1024 * MIB) as f64;
     command.args(["--wiredTigerCacheSizeGB", &format!("{cache:.2}")]);
     command.args(PARAMETERS.iter().flat_map(|parameter| ["--setParameter", parameter]));
     Ok(command)
@@ -162,14 +178,6 @@ fn command(member: &Member, program: &Path) -> io::Result<Command> {
 /// Renames the data, so that a crash cannot leave half of it. The next start deletes it.
 fn discard_data(volume: &Path) -> io::Result<()> {
     fs::rename(volume.join(DATA), volume.join(DISCARDED))
-}
-
-/// The job's memory limit, but at most half of the machine's memory.
-fn memory_budget() -> u64 {
-    let files = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    let limit = files.iter().find_map(|file| fs::read_to_string(file).ok()?.trim().parse().ok());
-    let machine = rustix::system::sysinfo();
-    limit.unwrap_or(u64::MAX).min(machine.totalram * u64::from(machine.mem_unit) / 2)
 }
 
 /// MongoDB's own rule, which it would apply to the whole machine.

@@ -1,6 +1,6 @@
 //! Packages come from a mirror, a local file or another job, and only with the pinned checksum.
 
-use appliance_mongodb::packages::{Origin, SERVER, SHELL, Store};
+use appliance_mongodb::packages::{Origin, SERVER, SERVER_VERSION, SHELL, Store};
 use appliance_provider::Secret;
 use axum::Router;
 use axum::http::Method;
@@ -32,9 +32,13 @@ async fn only_pinned_packages_are_stored() {
     assert_eq!(std::fs::read_dir(&offline.directory).unwrap().count(), 0);
     let empty =
         serve(offline.routes().merge(offline.import_route(&Secret("key".to_owned())))).await;
-    offline.fetch(SERVER, &[empty.clone(), complete.clone()]).await.unwrap();
-    let program = offline.directory.join("mongod");
-    offline.unpack_server(&program).unwrap();
+    let (program, older) =
+        (offline.directory.join("mongod"), offline.directory.join("mongodb-8.0.1.conda"));
+    for file in [&program, &older] {
+        std::fs::write(file, "an older release").unwrap();
+    }
+    offline.install_server(&program, &[empty.clone(), complete.clone()]).await.unwrap();
+    assert!(!older.exists() && SERVER.file.starts_with(&format!("mongodb-{SERVER_VERSION}-")));
     assert_eq!(std::fs::metadata(program).unwrap().len(), 209_361_992);
     std::fs::write(offline.path(SERVER), "damaged").unwrap();
     offline.unpack_server(&offline.directory.join("other")).unwrap_err();
@@ -49,7 +53,7 @@ async fn only_pinned_packages_are_stored() {
         let sent = Client::builder(&empty).key(key).build().unwrap().send(request).await;
         sent.map(drop).map_err(|error| error.to_string())
     };
-    assert!(import("wrong", b"x").await.unwrap_err().contains("only jobs of the app mongodb"));
+    assert!(import("wrong", b"x").await.unwrap_err().contains("only jobs of the provider's app"));
     assert!(import("key", b"x").await.unwrap_err().contains("checksum mismatch"));
     import("key", &std::fs::read(cached("packages").join(SHELL.file)).unwrap()).await.unwrap();
     assert!(offline.path(SHELL).exists());

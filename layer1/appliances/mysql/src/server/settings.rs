@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use appliance_driver::disk;
+use kit_units::Bytes;
 
 use crate::installed;
 use crate::wire::MAX_MESSAGE;
@@ -14,11 +15,16 @@ pub(super) fn redo_log_size(disk: u64) -> u64 {
     (disk / 200 / MIB).clamp(32, 512) * MIB
 }
 
+/// The memory of one session. A larger query fails, instead of getting the whole server killed at the job's `limit`.
+fn session_memory(memory: u64, limit: Option<Bytes>) -> u64 {
+    (memory / 4).max(1024 * MIB).min(limit.map_or(u64::MAX, |limit| limit.0 / 2))
+}
+
 /// `root` is the directory `db`; `memory` and `disk` are the bytes that the server may plan with.
 pub(super) fn my_cnf(root: &Path, port: u16, server_id: u32, memory: u64, disk: u64) -> String {
     let (root, base) = (root.display(), installed("").display().to_string());
     let buffer_pool = (memory / 2 / MIB).max(32);
-    let session_memory = (memory / 4).max(1024 * MIB);
+    let session_memory = session_memory(memory, appliance_driver::memory::limit());
     let (redo_log, binary_logs) = (redo_log_size(disk), (disk / 20).clamp(256 * MIB, 16384 * MIB));
     let (temporary_tables, temporary_files) = (disk::reserve(disk) / 2 / MIB, disk / 4);
     let forever = u64::MAX;
@@ -100,4 +106,17 @@ rpl_semi_sync_master_wait_point = AFTER_SYNC
 rpl_semi_sync_slave_kill_conn_timeout = 1
 "
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_session_gets_at_most_half_of_the_limit() {
+        for (memory, limit, expected) in [(256, 256, 128), (900, 1024, 512), (900, 4096, 1024)] {
+            assert_eq!(session_memory(memory * MIB, Some(Bytes::mib(limit))), expected * MIB);
+        }
+        assert_eq!(session_memory(8192 * MIB, None), 2048 * MIB);
+    }
 }

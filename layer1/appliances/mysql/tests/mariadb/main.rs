@@ -9,3 +9,4 @@ mod resources;
 mod revocation;
 mod support;
 mod swaps;
+mod version;

@@ -42,6 +42,7 @@ impl conformance::Subject for Subject {
             account: None,
             password: Secret(PASSWORD.to_owned()),
             trust_extensions: false,
+            team_version: None,
         };
         let at = Neighbour { id: id.to_owned(), host: "127.0.0.1".to_owned(), port };
         (Postgres::new(config, &self.tasks), at)

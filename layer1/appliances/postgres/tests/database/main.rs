@@ -15,3 +15,4 @@ mod restore;
 mod revocation;
 mod single_server;
 mod support;
+mod team_server;

@@ -179,6 +179,14 @@ async fn a_client_may_ask_for_an_encrypted_connection() {
 }
 
 pub(crate) async fn provisioner(port: u16, tasks: &Tasks) -> kit_http::Client {
+    provisioner_of(port, false, tasks).await
+}
+
+pub(crate) async fn provisioner_of(
+    port: u16,
+    is_team_server: bool,
+    tasks: &Tasks,
+) -> kit_http::Client {
     let config = provision::Config {
         api: appliance_provider::Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
@@ -189,6 +197,7 @@ pub(crate) async fn provisioner(port: u16, tasks: &Tasks) -> kit_http::Client {
         service: "postgres".to_owned(),
         connection: connection(port),
         app_connections: APP_CONNECTIONS,
+        is_team_server,
     };
     let api = provision::start(config, tasks).await.unwrap();
     kit_http::Client::new(&format!("http://{}", api.addr())).unwrap()

@@ -43,6 +43,7 @@ pub(crate) fn config(volume: &Path, port: u16) -> peer::Config {
         account: None,
         password: provision::Secret(PASSWORD.to_owned()),
         trust_extensions: false,
+        team_version: None,
         meta: Vec::new(),
         version: "test".to_owned(),
     }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use appliance_provider::{ApiError, Provider as _, RemovedResource, Result, Secret, failure};
 use controller_api::{
-    App, Client, ClientError, DeploymentStatus, EnvChange, Formation, META_DATABASE,
-    META_DATABASE_OF, META_DATABASE_REMOVED, META_SYSTEM_APP, Nanoseconds, Port, ProcessType,
-    Release, Resources, Strategy, Timestamp, VolumeReq,
+    App, Client, ClientError, DatabaseEngine, DeploymentStatus, EnvChange, Formation,
+    META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED, META_SYSTEM_APP, Nanoseconds, Port,
+    ProcessType, Release, Resources, ServerKind, Strategy, Timestamp, VolumeReq,
 };
 use host_api::ResourceKind;
 use kit_ids::ReleaseId;
@@ -47,6 +47,16 @@ impl Name {
     pub(super) fn id(&self) -> String {
         format!("{}/{}", Redis::PATH, self.0.trim_start_matches(PREFIX))
     }
+}
+
+/// What a request chose for the servers of a new resource.
+#[derive(Debug, Default)]
+pub(super) struct NewServers {
+    /// Without one, they are system jobs.
+    pub team: Option<String>,
+    /// The memory limit in bytes. It overrides that of `limits_of`.
+    pub memory: Option<u64>,
+    pub limits_of: Option<Name>,
 }
 
 #[derive(Debug)]
@@ -91,11 +101,14 @@ impl Apps {
         name: &Name,
         password: &str,
         servers: u32,
-        limits_of: Option<&Name>,
+        new: &NewServers,
     ) -> Result<()> {
         let app = match self.find(name).await? {
             Some(app) => app,
-            None => self.controller.create_app(&self.new_app(name)).await.map_err(failed)?,
+            None => {
+                let app = self.new_app(name, new.team.as_deref());
+                self.controller.create_app(&app).await.map_err(failed)?
+            }
         };
         if self.running_servers(&app).await? > 0 {
             return self.set_password(name, password).await;
@@ -112,9 +125,14 @@ impl Apps {
                 .next(),
         };
         let mut release = former.unwrap_or_else(|| new_release(name));
-        if let Some(other) = limits_of {
-            let limits = self.release(other).await?.processes.remove(PROCESS).unwrap_or_default();
-            release.processes.entry(PROCESS.to_owned()).or_default().resources = limits.resources;
+        let limits = &mut release.processes.entry(PROCESS.to_owned()).or_default().resources;
+        if let Some(other) = &new.limits_of {
+            *limits =
+                self.release(other).await?.processes.remove(PROCESS).unwrap_or_default().resources;
+        }
+        if let Some(memory) = new.memory {
+            let memory = i64::try_from(memory).unwrap_or(i64::MAX);
+            limits.set(ResourceKind::Memory, Some(MEMORY_REQUEST.min(memory)), Some(memory));
         }
         (release.app_id, release.artifacts) = (app.id, self.own_release().await?.artifacts);
         let id = self.create_release(release, password).await?;
@@ -122,8 +140,12 @@ impl Apps {
         self.scale(name, &id, servers).await
     }
 
-    fn new_app(&self, name: &Name) -> App {
+    fn new_app(&self, name: &Name, team: Option<&str>) -> App {
         let provider = self.provider.as_str();
+        if let Some(team) = team {
+            let (kind, engine) = (ServerKind::Dedicated, DatabaseEngine::REDIS.provider);
+            return App::team_server(name.app(), team, kind, engine, PROCESS, provider);
+        }
         let meta =
             [(META_SYSTEM_APP, "true"), (META_DATABASE, PROCESS), (META_DATABASE_OF, provider)];
         App {

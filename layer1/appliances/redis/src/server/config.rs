@@ -16,7 +16,8 @@ pub(super) const NO_WRITES: &str = "1000";
 /// A primary refuses writes when its sync has been silent for more than this many seconds.
 pub(super) const MAX_LAG: u64 = 2;
 /// Apps must not change replication or files, read the platform's password, or make the server connect to other
-/// addresses: it is a system job, which can reach the cluster's internal ports. A primary adds `CONFIG GET`.
+/// addresses: a server without a team is a system job, which can reach the cluster's internal ports. A primary adds
+/// `CONFIG GET`.
 const APP_COMMANDS: &str =
     "+@all -@admin -migrate +client|list +monitor +slowlog +latency +role +lastsave";
 

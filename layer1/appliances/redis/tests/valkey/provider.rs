@@ -93,6 +93,26 @@ impl Platform {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_servers_of_a_team_have_its_marker_and_the_requested_memory() {
+    let platform = Platform::start().await;
+    let request = json!({"team": "shop", "memory": 256 << 20});
+    let resource: Provisioned = platform.http.post_json("/clusters", &request).await.unwrap();
+    let (app, release) = {
+        let controller = platform.controller.lock();
+        (controller.apps[&resource.env["FLYNN_REDIS"]].clone(), controller.releases[0].clone())
+    };
+    assert!(app.is_team_server() && app.team == "shop", "{app:?}");
+    let memory = release.processes["redis"].resources.get(host_api::ResourceKind::Memory);
+    assert_eq!(memory.limit, Some(256 << 20));
+
+    let sorted = json!({"locale": "de_DE.UTF-8"});
+    let error = platform.http.post_json::<_, Provisioned>("/clusters", &sorted).await.unwrap_err();
+    assert_eq!(error.api().unwrap().message, "locale is supported only for PostgreSQL");
+    platform.http.delete(&format!("/clusters?id={}&now=true", resource.id)).await.unwrap();
+    assert!(platform.controller.lock().apps.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_resource_keeps_its_data_through_rotation_and_an_undone_removal() {
     let platform = Platform::start().await;
     let first = platform.create().await;

@@ -173,6 +173,8 @@ impl Server {
             is_reachable: status.is_some(),
             read_write: status.is_some_and(|status| status.database.read_write),
             behind,
+            version: status.map(|it| it.database.version.clone()).unwrap_or_default(),
+            newer_version: status.map(|it| it.database.newer_version.clone()).unwrap_or_default(),
             problem,
         }
     }
