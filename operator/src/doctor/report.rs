@@ -181,6 +181,7 @@ pub(crate) struct Platform {
     /// None when the controller did not respond.
     pub(crate) backups: Option<Backups>,
     pub(crate) app_databases: Vec<AppDatabase>,
+    pub(crate) server_versions: Vec<ServerVersion>,
     pub(crate) failing_receivers: Vec<FailingReceiver>,
     pub(crate) plain_http_clients: Vec<controller_api::PlainHttpClient>,
     pub(crate) is_held: bool,
@@ -222,6 +223,19 @@ pub(crate) struct AppDatabase {
     pub(crate) cluster: Result<controller_api::DatabaseCluster, String>,
     /// The apps and the problem of each resource that cannot be written although the servers can.
     pub(crate) restricted: Vec<(Vec<String>, String)>,
+}
+
+/// What an app with database jobs runs.
+#[derive(Clone, Debug)]
+pub(crate) struct ServerVersion {
+    pub(crate) name: String,
+    pub(crate) engine: controller_api::DatabaseEngine,
+    /// Its major or full version; empty if unknown.
+    pub(crate) version: String,
+    /// The major versions that new servers of its engine can have.
+    pub(crate) offered: Vec<String>,
+    /// Whether an update has left it with an earlier image.
+    pub(crate) has_old_image: bool,
 }
 
 /// The state of cluster backups and of the continuous database backup.

@@ -12,6 +12,7 @@ mod platform;
 mod receivers;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;

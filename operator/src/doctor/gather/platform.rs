@@ -18,7 +18,7 @@ use super::{
 };
 use crate::doctor::report::{
     AppDatabase, Backups, ClusterReport, DesiredJobs, FailingReceiver, Observation, RouteReport,
-    ShadowedRoute, Waiting,
+    ServerVersion, ShadowedRoute, Waiting,
 };
 
 /// Services that the platform needs.
@@ -160,6 +160,7 @@ struct ControllerResponse {
     apps: Vec<controller_api::App>,
     backups: Option<Backups>,
     databases: Vec<AppDatabase>,
+    versions: Vec<ServerVersion>,
     receivers: Vec<FailingReceiver>,
     plain_http_clients: Vec<controller_api::PlainHttpClient>,
     is_held: bool,
@@ -188,8 +189,11 @@ async fn query_controller(
     let (formations, apps) = (formations.ok(), apps.unwrap_or_default());
     let desired = desired(formations.as_deref().unwrap_or_default());
     let is_continuous = desired.iter().any(|jobs| jobs.app == DATABASE_BACKUP && jobs.count > 0);
+    let active = formations.as_deref().unwrap_or_default();
+    let versions = super::versions::observe(&controller, &apps, active).await;
     Ok(ControllerResponse {
         seen,
+        versions,
         formations,
         backups: backups::observe(&client, &apps, is_continuous).await,
         databases: databases::observe(&controller, &apps, &desired).await,
@@ -213,6 +217,7 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
         apps,
         backups,
         databases,
+        versions,
         receivers,
         plain_http_clients,
         secrets,
@@ -222,6 +227,7 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
     report.platform.failing_receivers = receivers;
     report.platform.plain_http_clients = plain_http_clients;
     report.platform.app_databases = databases;
+    report.platform.server_versions = versions;
     report.platform.backups = backups;
     apply_renames(report, &apps);
     report.platform.teams = apps.iter().map(|app| (app.name.clone(), app.network_team())).collect();

@@ -23,6 +23,7 @@ pub(super) mod store;
 mod teams;
 #[cfg(test)]
 mod tests;
+mod versions;
 
 use super::finding::Finding;
 use super::report::ClusterReport;
@@ -31,7 +32,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 17] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 18] = [
         hold::findings,
         hosts::findings,
         machines::findings,
@@ -42,6 +43,7 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         master_keys::findings,
         platform::findings,
         databases::findings,
+        versions::findings,
         floating_ip::findings,
         routes::findings,
         certificates::findings,
