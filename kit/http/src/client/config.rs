@@ -174,6 +174,7 @@ impl ClientBuilder {
             }),
             keys: None,
             headers: Arc::default(),
+            follows_redirects: true,
         })
     }
 }

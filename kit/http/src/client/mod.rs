@@ -59,6 +59,7 @@ pub struct Client {
     keys: Option<Arc<dyn KeySource>>,
     /// Added to every request.
     headers: Arc<HeaderMap>,
+    follows_redirects: bool,
 }
 
 #[derive(Debug)]
@@ -208,6 +209,13 @@ impl Client {
         self.with_request_timeout("the answer", within, checked).await
     }
 
+    /// A client that treats a redirect as an error status. It is for a server that must not choose where the caller
+    /// connects.
+    #[must_use]
+    pub fn without_redirects(self) -> Self {
+        Self { follows_redirects: false, ..self }
+    }
+
     /// Like [`send`](Self::send), but returns responses with any status. Redirects are followed.
     pub async fn send_raw(&self, request: Request) -> Result<Response, ClientError> {
         let within = request.timeout.unwrap_or(self.inner.request_timeout);
@@ -316,8 +324,8 @@ impl Client {
             // The key is only for the client's service, not for others to which it redirects.
             let authorization = authorization.filter(|_| is_same_server(&url, base));
             let response = self.send_once(attempt, &url, authorization).await?;
-            let Some(location) = redirect(response.status(), response.headers(), &request.method)
-            else {
+            let location = redirect(response.status(), response.headers(), &request.method);
+            let Some(location) = location.filter(|_| self.follows_redirects) else {
                 return Ok(response);
             };
             if !is_repeatable {

@@ -104,6 +104,8 @@ async fn redirects_resend_the_body_but_no_credentials_to_other_servers() {
     assert_eq!(text(&client, post("/echo")).await.unwrap(), same_server);
     assert_eq!(text(&client, post("/here/307")).await.unwrap(), same_server);
     assert_eq!(text(&client, post("/there/307")).await.unwrap(), "POST - application/json body");
+    let refused = text(&client.clone().without_redirects(), post("/there/307")).await.unwrap_err();
+    assert!(matches!(refused, ClientError::Status { status, .. } if status == 307), "{refused}");
     let found = text(&client, Request::get("/here/302")).await.unwrap();
     assert!(found.starts_with("GET Basic"), "{found}");
 

@@ -25,7 +25,13 @@ pub struct ProviderClient {
 impl ProviderClient {
     /// `url` is the provider's registered URL, and `http` must be able to resolve it.
     pub fn new(http: Client, url: &str) -> Self {
-        Self { http, url: url.to_owned() }
+        Self { http: Self::http_for(http, url), url: url.to_owned() }
+    }
+
+    /// The HTTP client for a provider's URL. One inside the cluster may be under a team's control, and must not
+    /// redirect the caller to the platform's services.
+    pub fn http_for(http: Client, url: &str) -> Client {
+        if url.contains("-api.discoverd") { http.without_redirects() } else { http }
     }
 
     /// `None` for a provider that knows only the original's protocol.

@@ -120,14 +120,14 @@ pub fn persistent_id(instance: &Instance) -> &str {
     known.map_or(instance.id.as_str(), |(_, id)| id)
 }
 
-/// A server's own API, one port above the database's.
+/// A server's own API, one port above the database's. A team may control the server.
 pub(crate) fn api_of(
     instance: &Instance,
     timeout: Duration,
 ) -> Result<kit_http::Client, ClientError> {
     let url =
         api_url(instance).ok_or_else(|| ClientError::BadUrl { url: instance.addr.clone() })?;
-    kit_http::Client::builder(&url).request_timeout(timeout).build()
+    Ok(kit_http::Client::builder(&url).request_timeout(timeout).build()?.without_redirects())
 }
 
 impl Server {

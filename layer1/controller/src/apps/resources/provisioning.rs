@@ -189,6 +189,7 @@ async fn call(
 ) -> Result<bytes::Bytes, ProviderError> {
     let name = || provider.name.clone();
     let unreachable = |source| ProviderError::Unreachable { name: name(), source };
+    let http = ProviderClient::http_for(http.clone(), &provider.url);
     let whole = async {
         let response = http.send_raw(request.map_err(unreachable)?.timeout(TIMEOUT)).await;
         let response = response.map_err(unreachable)?;
