@@ -119,11 +119,11 @@ pub(crate) fn owner_of(job: &Job) -> JobOwner {
     JobOwner { team: job.team().map(str::to_owned), app: app_of(job), app_group: job.group() }
 }
 
-/// The only team that may see the job's instances in discoverd. `None` if all may: for system jobs, and for jobs
-/// with neither a team nor an app.
+/// The only team that may see the job's instances in discoverd. `None` if all may: for system jobs, database
+/// servers, and jobs with neither a team nor an app.
 pub(crate) fn instance_team(job: &Job) -> Option<&str> {
     let is_of_app = job.partition != "system" && job.meta("flynn-controller.app").is_some();
-    job.team().or(is_of_app.then_some(DEFAULT_TEAM))
+    job.team().or(is_of_app.then_some(DEFAULT_TEAM)).filter(|_| job.database_server().is_none())
 }
 
 /// Whether a job may not use a service name. Apps from before these engines existed can own an engine's name, and
@@ -134,8 +134,11 @@ pub(crate) fn is_reserved_service(job: &Job, name: &str) -> bool {
     let is_declared = || job.config.services().any(|service| service.name == name);
     let is_default = job.team().is_none_or(|team| team == DEFAULT_TEAM);
     let is_dashboard = job.is_confined() && name == host_api::DASHBOARD_SERVICE;
+    let is_provider =
+        job.server_service().is_some_and(|own| name.strip_suffix("-api") == Some(own));
     host_api::is_platform_service(name)
         && !is_dashboard
+        && !is_provider
         && !(is_engine && is_default && is_declared())
 }
 

@@ -9,6 +9,7 @@ mod config;
 mod cpu_weights;
 mod credential;
 mod daemon;
+mod databases;
 mod disk_reserve;
 mod encryption;
 mod floating_ip;

@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 
 use async_trait::async_trait;
 use host_api::{
-    EncryptionMode, EncryptionSeed, EncryptionStatus, JobOwner, NetworkConflict, PeerList,
-    PeerProbe,
+    AttachedApps, EncryptionMode, EncryptionSeed, EncryptionStatus, JobOwner, NetworkConflict,
+    PeerList, PeerProbe,
 };
 use host_network::{
     Block, Confinement, EncryptionError, FloatingPorts, JobNetwork, JobRequest, Network,
@@ -60,6 +60,10 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     }
     /// Sets the owners of jobs on other hosts, by address.
     async fn set_remote_owners(&self, _: Vec<(Ipv4Addr, JobOwner)>) -> Result<(), NetworkError> {
+        Ok(())
+    }
+    /// Sets which apps may connect to the database servers of other teams.
+    async fn set_attached_apps(&self, _: AttachedApps) -> Result<(), NetworkError> {
         Ok(())
     }
     /// Sets the jobs of all groups' short names.
@@ -156,6 +160,9 @@ impl NetworkDriver for Network {
     }
     async fn set_remote_owners(&self, all: Vec<(Ipv4Addr, JobOwner)>) -> Result<(), NetworkError> {
         Self::set_remote_owners(self, all).await
+    }
+    async fn set_attached_apps(&self, attached: AttachedApps) -> Result<(), NetworkError> {
+        Self::set_attached_apps(self, attached).await
     }
     async fn set_short_names(&self, names: ShortNames) -> Result<(), NetworkError> {
         Self::set_short_names(self, names).await

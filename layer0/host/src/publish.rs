@@ -54,6 +54,7 @@ pub(crate) async fn publish(host: Arc<Host>) {
         );
         let short_names = crate::short_names::follow(host.clone(), client.clone());
         tasks.spawn_until_stop("short names", short_names);
+        tasks.spawn_until_stop("databases", crate::databases::follow(host.clone(), client.clone()));
         let aggregators = follow_aggregators(host.clone(), client.clone());
         tasks.spawn_until_stop("log aggregators", aggregators);
         let instance = Instance { meta: meta(&host), ..Instance::new("tcp", &address(&host)) };

@@ -1,6 +1,7 @@
 //! The registration proxy. User jobs cannot reach discoverd. They use this proxy on the bridge's
 //! address, which lets them register their own address in services of their own app, look up those
-//! services and their databases, and nothing else.
+//! services and their databases, and nothing else. A team's database server gets only its own
+//! service, in which it may also write the state and remove its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -12,7 +13,7 @@ use axum::extract::{ConnectInfo, Path, State};
 use axum::response::Response;
 use axum::routing::{get, put};
 use axum::{Extension, Router};
-use discoverd_api::{Client, DiscoverdError, Instance, Servers, ServiceConfig};
+use discoverd_api::{Client, DiscoverdError, Instance, Servers, ServiceConfig, ServiceMeta};
 use futures_util::StreamExt as _;
 use host_api::{DEFAULT_TEAM, INSTANCE_TEAM, Job, is_platform_service};
 use host_network::Subnet;
@@ -46,6 +47,8 @@ const META_APP: &str = "FLYNN_APP_NAME";
 const META_APP_ID: &str = "FLYNN_APP_ID";
 /// Maximum number of lookups and event streams that one job may have open.
 const MAX_LOOKUPS: usize = 32;
+/// Maximum size of the state that a database server stores. Three peers need about 2 KB.
+const MAX_STATE_BYTES: usize = 64 << 10;
 
 /// The URL that user jobs get as discoverd's.
 pub(crate) fn url(bridge: Ipv4Addr) -> String {
@@ -93,10 +96,10 @@ pub(crate) async fn serve(host: Arc<Host>) {
 fn router(host: Arc<Host>) -> Router {
     let routes = Router::new()
         .route("/ping", get(async || ()))
-        .route("/services/{service}", put(add_service).get(look_up))
+        .route("/services/{service}", put(add_service).get(look_up).delete(remove_service))
         .route("/services/{service}/instances", get(look_up))
         .route("/services/{service}/leader", get(look_up))
-        .route("/services/{service}/meta", get(look_up))
+        .route("/services/{service}/meta", get(look_up).put(set_meta))
         .route("/services/{service}/instances/{id}", put(put_instance).delete(remove_instance));
     kit_http::finish(routes.layer(Extension(Lookups::default())).with_state(host))
 }
@@ -105,6 +108,8 @@ fn router(host: Arc<Host>) -> Router {
 enum Access {
     Read,
     Write,
+    /// Changes beyond the job's own instance, which only database servers may make.
+    Manage,
 }
 
 /// Counts each job's open lookups, as references to its entry.
@@ -127,6 +132,8 @@ struct Caller {
     app: Option<String>,
     app_id: Option<String>,
     team: Option<String>,
+    /// Set for a database server: the metadata of its instances that the platform acts on.
+    server_meta: Option<BTreeMap<String, String>>,
     servers: Servers,
     client: Client,
 }
@@ -148,6 +155,12 @@ impl Caller {
             active.internal_ip == Some(ip) && !active.status.has_ended() && is_client(&active.job)
         });
         let job = &active.ok_or_else(denied)?.job;
+        if let Some(server) = job.database_server() {
+            return if server.owns(service) { Self::new(host, job, ip) } else { Err(denied()) };
+        }
+        if access == Access::Manage {
+            return Err(denied());
+        }
         let is_database = access == Access::Read && is_database_of(job, service);
         let is_own = services_of(job).contains(service);
         let of_other_type =
@@ -158,13 +171,7 @@ impl Caller {
         {
             return Err(denied());
         }
-        let away = || ApiError::service_unavailable("discoverd is not configured on this host yet");
-        let servers = Servers::parse(&host.settings.now().discoverd.ok_or_else(away)?.url);
-        let client = Client::new(&servers).map_err(|_| away())?;
-        let app = job.meta(APP_NAME).map(str::to_owned);
-        let app_id = job.meta("flynn-controller.app").map(str::to_owned);
-        let team = instance_team(job).map(str::to_owned);
-        let caller = Self { ip, app, app_id, team, servers, client };
+        let caller = Self::new(host, job, ip)?;
         let is_declared = declared_services(job).any(|name| name == service);
         let may_share = is_own && job.config.register && (is_declared || access == Access::Read);
         let is_allowed = if is_database || may_share {
@@ -182,6 +189,25 @@ impl Caller {
             is_known && instances.iter().all(|instance| caller.is_of_app(instance))
         };
         if is_allowed { Ok(caller) } else { Err(denied()) }
+    }
+
+    fn new(host: &Host, job: &Job, ip: IpAddr) -> Result<Self, ApiError> {
+        let away = || ApiError::service_unavailable("discoverd is not configured on this host yet");
+        let servers = Servers::parse(&host.settings.now().discoverd.ok_or_else(away)?.url);
+        let client = Client::new(&servers).map_err(|_| away())?;
+        let app = job.meta(APP_NAME).map(str::to_owned);
+        let app_id = job.meta("flynn-controller.app").map(str::to_owned);
+        let team = instance_team(job).map(str::to_owned);
+        let server_meta = job.database_server().map(|_| {
+            let meta = |key| job.meta(key).unwrap_or_default();
+            let values = [
+                ("FLYNN_JOB_ID", job.id.as_str()),
+                ("FLYNN_RELEASE_ID", meta("flynn-controller.release")),
+                ("FLYNN_PROCESS_TYPE", meta("flynn-controller.type")),
+            ];
+            values.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+        });
+        Ok(Self { ip, app, app_id, team, server_meta, servers, client })
     }
 
     fn is_of_app(&self, instance: &Instance) -> bool {
@@ -262,6 +288,39 @@ async fn add_service(
     caller.client.add_service(&service, config).await.map_err(|error| refusal(&error))
 }
 
+async fn remove_service(
+    State(host): State<Arc<Host>>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    Path(service): Path<String>,
+) -> Result<(), ApiError> {
+    let caller = Caller::of(&host, peer, &service, Access::Manage).await?;
+    caller.client.remove_service(&service).await.map_err(|error| refusal(&error))
+}
+
+async fn set_meta(
+    State(host): State<Arc<Host>>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    Path(service): Path<String>,
+    Json(meta): Json<ServiceMeta>,
+) -> Result<Json<ServiceMeta>, ApiError> {
+    let caller = Caller::of(&host, peer, &service, Access::Manage).await?;
+    if meta.data.as_str().len() > MAX_STATE_BYTES {
+        return Err(ApiError::validation(
+            "data",
+            format!("must have at most {MAX_STATE_BYTES} bytes"),
+        ));
+    }
+    match caller.client.set_meta(&service, &meta).await {
+        Ok(written) => Ok(Json(written)),
+        Err(error) if error.code().is_some() => Err(refusal(&error)),
+        // The write may have been applied, so the error must not invite the client to repeat it.
+        Err(error) => {
+            tracing::warn!(%error, service, "cannot pass a database server's state on to discoverd");
+            Err(ApiError::unknown())
+        }
+    }
+}
+
 /// Passes a GET on to discoverd. Its response may be a stream of events.
 async fn look_up(
     State(host): State<Arc<Host>>,
@@ -334,6 +393,7 @@ async fn put_instance(
     let caller = Caller::of(&host, peer, &service, Access::Write).await?;
     instance.meta.extend(caller.app.clone().map(|app| (META_APP.to_owned(), app)));
     instance.meta.extend(caller.app_id.clone().map(|id| (META_APP_ID.to_owned(), id)));
+    instance.meta.extend(caller.server_meta.clone().unwrap_or_default());
     instance.meta.remove(INSTANCE_TEAM);
     instance.meta.extend(caller.team.clone().map(|team| (INSTANCE_TEAM.to_owned(), team)));
     if !caller.is_own(&instance) || instance.id.as_str() != id {
@@ -350,7 +410,7 @@ async fn remove_instance(
     let caller = Caller::of(&host, peer, &service, Access::Write).await?;
     let known = caller.client.instances(&service).await.map_err(|error| refusal(&error))?;
     let instance = known.iter().find(|instance| instance.id.as_str() == id);
-    match instance.filter(|instance| caller.is_own(instance)) {
+    match instance.filter(|instance| caller.is_own(instance) || caller.server_meta.is_some()) {
         Some(instance) => caller
             .client
             .remove_instance(&service, &instance.id)

@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use crate::host::Host;
 use crate::{credential, members};
 
-/// How often the other hosts are polled. The first connection of a new job outside a group may wait so long: the
+/// How often the other hosts are polled. The first connection of a new job that was not announced may wait so long: the
 /// sender's kernel retries it.
 const INTERVAL: Duration = Duration::from_secs(2);
 

@@ -75,6 +75,7 @@ pub(super) fn answer(
             }
         };
     };
+    let wanted = zone.without_alias(wanted);
     if asker.is_none() && zone.is_of_team(&wanted) {
         return Outcome::Identify;
     }

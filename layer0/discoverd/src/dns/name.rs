@@ -14,6 +14,8 @@ pub(super) enum QueryName {
     Instance { service: String, id: String },
     /// `leader.<service>.discoverd`.
     Leader { service: String },
+    /// `replica.<service>.discoverd`: a database's replicas, or its primary while none is ready.
+    Replica { service: String },
     /// Any other name of the zone.
     Unknown,
 }
@@ -30,6 +32,7 @@ pub(super) fn read(name: &Name) -> Option<QueryName> {
     Some(match *rest.as_slice() {
         [service] => QueryName::Service { service: service.to_owned(), proto: None },
         ["leader", service] => QueryName::Leader { service: service.to_owned() },
+        ["replica", service] => QueryName::Replica { service: service.to_owned() },
         [id, service, "_i"] => {
             QueryName::Instance { service: service.to_owned(), id: id.to_owned() }
         }

@@ -15,6 +15,15 @@ use crate::callers::Asker;
 use crate::config::ClusterDomain;
 use crate::state::State;
 
+/// The metadata of a database server's instance while it runs and replicates.
+const READY: &str = "READY";
+
+/// The metadata of a [database's alias](host_api::is_database_alias).
+#[derive(Debug, serde::Deserialize)]
+struct Alias {
+    service: String,
+}
+
 /// The names that this server answers itself.
 #[derive(Clone, Debug)]
 pub(crate) struct Zone {
@@ -57,10 +66,27 @@ impl Zone {
         Self { state, clock, domain }
     }
 
+    /// Replaces a database's alias in a name with the service of its server.
+    pub(super) fn without_alias(&self, mut wanted: QueryName) -> QueryName {
+        if let QueryName::Service { service, .. }
+        | QueryName::Leader { service }
+        | QueryName::Replica { service }
+        | QueryName::Instance { service, .. } = &mut wanted
+            && host_api::is_database_alias(service)
+            && let Some(text) =
+                self.state.read(|registry| Some(registry.meta(service)?.data.clone()))
+            && let Ok(alias) = serde_json::from_str::<Alias>(&text)
+        {
+            *service = alias.service;
+        }
+        wanted
+    }
+
     /// Whether the result of [`find`](Self::find) depends on who asks.
     pub(super) fn is_of_team(&self, wanted: &QueryName) -> bool {
         let (QueryName::Service { service, .. }
         | QueryName::Leader { service }
+        | QueryName::Replica { service }
         | QueryName::Instance { service, .. }) = wanted
         else {
             return false;
@@ -85,6 +111,7 @@ impl Zone {
             // Its instances are only found by their short names.
             QueryName::Service { service, .. }
             | QueryName::Leader { service }
+            | QueryName::Replica { service }
             | QueryName::Instance { service, .. }
                 if service == GROUPS_SERVICE =>
             {
@@ -109,6 +136,24 @@ impl Zone {
                 .leader(service)
                 .filter(|it| is_visible(it))
                 .map(|found| one(service, found)),
+            QueryName::Replica { service } => {
+                let leader = registry.leader(service);
+                let is_replica = |it: &&Arc<Instance>| {
+                    it.registration.meta.contains_key(READY)
+                        && leader.is_none_or(|leader| leader.id != it.id)
+                };
+                let mut all: Vec<_> = registry.instances(service).filter(is_replica).collect();
+                if all.is_empty() {
+                    all.extend(leader);
+                }
+                all.retain(|it| is_visible(it));
+                let endpoints = all.iter().filter_map(|it| endpoint(it)).collect();
+                (!all.is_empty()).then(|| FoundService {
+                    service: service.clone(),
+                    endpoints,
+                    many: true,
+                })
+            }
             QueryName::Instance { service, id } => registry
                 .instance(service, id)
                 .filter(|it| is_visible(it))

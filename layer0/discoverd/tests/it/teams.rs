@@ -1,11 +1,11 @@
-//! DNS hides a team's instances from the jobs of other teams.
+//! DNS hides a team's instances from the jobs of other teams, and resolves the aliases of databases.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use axum::extract::State;
 use discoverd::{Config, DnsConfig};
-use discoverd_api::{Instance, ServiceConfig};
+use discoverd_api::{Instance, LeaderType, ServiceConfig, ServiceMeta};
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use host_api::{AllowedCallers, INSTANCE_TEAM};
@@ -118,4 +118,46 @@ async fn jobs_resolve_the_services_of_their_team_and_of_the_platform() {
     assert_eq!(resolve(dns, late, "shop-web").await, 1);
     server.stop().await;
     tasks.stop();
+}
+
+#[tokio::test]
+async fn the_alias_of_a_database_follows_its_server() {
+    let dir = tempfile::tempdir().unwrap();
+    let dns = Some(DnsConfig { listen: (address(1), 0).into(), recursors: Vec::new() });
+    let server = Server::start(Config { dns, ..config(dir.path()) }).await;
+    let (client, alias) = (&server.client, "db-0f0e0d0c111142228333abcdefabcdef");
+    let lookup = async |prefix: &str| {
+        let name = format!("{prefix}.{alias}");
+        let response =
+            with_timeout("a DNS response", resolve_udp(server.running.addrs[1], address(1), &name))
+                .await;
+        Vec::from_iter(
+            response.answers.iter().filter_map(|record| Some(record.data.ip_addr()?.to_string())),
+        )
+    };
+    // The first instance of each is its primary. The replica of `new` is not ready.
+    for (service, instances) in [("old", [(1, true), (2, true)]), ("new", [(3, true), (4, false)])]
+    {
+        client
+            .ensure_service(service, ServiceConfig { leader_type: LeaderType::Oldest })
+            .await
+            .unwrap();
+        for (number, is_ready) in instances {
+            let mut instance = Instance::new("tcp", &format!("192.0.2.{number}:5432"));
+            instance.meta.extend(is_ready.then(|| ("READY".to_owned(), "true".to_owned())));
+            client.put_instance(service, &instance).await.unwrap();
+        }
+    }
+    client.ensure_service(alias, ServiceConfig::default()).await.unwrap();
+    assert!(lookup("leader").await.is_empty());
+    let mut index = 0;
+    for (service, primary, replica) in
+        [("old", "192.0.2.1", "192.0.2.2"), ("new", "192.0.2.3", "192.0.2.3")]
+    {
+        let meta = ServiceMeta::replace(index, &serde_json::json!({"service": service})).unwrap();
+        index = client.set_meta(alias, &meta).await.unwrap().index;
+        assert_eq!(lookup("leader").await, [primary]);
+        assert_eq!(lookup("replica").await, [replica]);
+    }
+    server.stop().await;
 }

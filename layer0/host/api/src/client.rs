@@ -77,6 +77,9 @@ impl HostClient {
     /// daemons do not have, because they would ignore it. Their response is reported as a `conflict`.
     pub async fn add_job(&self, job: &Job) -> Result<(), ClientError> {
         let (collection, feature) = match (job.required_feature(), job.time_limit(), job.team()) {
+            _ if job.server_service().is_some() => {
+                ("database-jobs", Some("run the database servers of teams".to_owned()))
+            }
             (Some(feature), _, _) => ("v2/jobs", Some(feature.to_owned())),
             (None, Some(_), _) => ("timed-jobs", Some("enforce time limits".to_owned())),
             (None, None, Some(team)) => {

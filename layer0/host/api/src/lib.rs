@@ -14,6 +14,7 @@ mod config;
 mod confinement;
 mod conflict;
 mod credential;
+mod databases;
 mod drain;
 mod encryption;
 mod exec;
@@ -61,6 +62,9 @@ pub use credential::{
     Credential, CredentialChange, CredentialKey, CredentialOrder, CredentialStatus,
     HOST_API_VARIABLE, OwnHost,
 };
+pub use databases::{
+    AttachedApps, DATABASES_SERVICE, DatabaseServer, META_SERVER_SERVICE, META_SERVER_TEAM,
+};
 pub use drain::{Drain, DrainFormat, DrainSet, DrainStatus, SinkFraming, SinkOptions};
 pub use encryption::{
     EncryptionChange, EncryptionMode, EncryptionSeed, EncryptionStatus, MIN_WIREGUARD_MTU,
@@ -90,7 +94,7 @@ pub use package::{PackageState, PackageStatus};
 pub use peers::{InvalidKey, Peer, PeerList, PublicKey};
 pub use platform_line::{PlatformLine, PlatformSource};
 pub use prefix::{InvalidTemplate, PrefixTemplate};
-pub use services::is_platform_service;
+pub use services::{is_database_alias, is_platform_service};
 pub use sink::{Sink, SinkInfo};
 pub use status::{
     Capacity, Command, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, Isolation,

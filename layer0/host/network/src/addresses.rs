@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use host_api::JobOwner;
+use host_api::{DatabaseServer, JobOwner};
 use host_job::{AddressPool, AssignedAddress};
 use kit_clock::Mono;
 use kit_ids::{AppId, GroupId, JobId};
@@ -39,6 +39,9 @@ pub(crate) struct Lease {
     /// Whether the job is a database server.
     #[serde(skip_serializing_if = "std::ops::Not::not", default)]
     pub(crate) database: bool,
+    /// Set if the job is a team's database server.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub(crate) server: Option<DatabaseServer>,
     #[serde(skip_serializing_if = "Confinement::is_empty", default)]
     pub(crate) confinement: Confinement,
 }
@@ -134,6 +137,7 @@ impl Addresses {
             allow,
             for_builds,
             database,
+            server: request.server.clone(),
             confinement: request.confinement.clone(),
         };
         self.leases.insert(job.clone(), lease.clone());

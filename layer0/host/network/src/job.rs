@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
+use host_api::DatabaseServer;
 use kit_ids::{AppId, JobId};
 use serde::{Deserialize, Serialize};
 
@@ -95,6 +96,8 @@ pub struct JobRequest {
     pub for_builds: BTreeSet<u16>,
     /// Whether it is a database server: a system job that cannot reach the hosts' APIs.
     pub database: bool,
+    /// Set if it is a team's database server, whose port is open to that team.
+    pub server: Option<DatabaseServer>,
     pub confinement: Confinement,
 }
 
@@ -111,6 +114,7 @@ impl JobRequest {
             allow,
             for_builds,
             database: false,
+            server: None,
             confinement,
         }
     }

@@ -19,6 +19,7 @@ mod addresses;
 mod arp;
 mod coexistence;
 mod config;
+mod databases;
 mod fastpath;
 mod floating_ip;
 mod groups;

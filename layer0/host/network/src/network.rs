@@ -3,6 +3,7 @@
 //! Every change is stored before it is made in the kernel, so that [`Network::restore`] can finish
 //! or undo it after a crash. Changes are made one at a time.
 
+mod databases;
 mod encryption;
 mod settings;
 mod short_names;
@@ -25,6 +26,7 @@ use self::encryption::Encryption;
 use crate::addresses::{Lease, NoAddress};
 use crate::coexistence::{self, Traffic};
 use crate::config::Config;
+use crate::databases::DatabaseAccess;
 use crate::fastpath::FastPath;
 use crate::floating_ip::FloatingAddress;
 use crate::groups::{Groups, NO_GROUP};
@@ -62,6 +64,8 @@ pub struct Network {
     groups: parking_lot::Mutex<Groups>,
     /// The groups of jobs on other hosts.
     remote_groups: parking_lot::Mutex<RemoteGroups>,
+    /// It changes only while `state` is locked.
+    databases: parking_lot::Mutex<DatabaseAccess>,
     /// It changes only while `state` is locked.
     short_names: parking_lot::Mutex<ShortNames>,
     /// The rules for short names that this daemon has loaded, by namespace.
@@ -147,6 +151,7 @@ impl Network {
             outdated,
             groups,
             remote_groups,
+            databases: Default::default(),
             short_names: Default::default(),
             loaded_names: Default::default(),
             loaded,
@@ -252,7 +257,12 @@ impl Network {
         owners: impl IntoIterator<Item = (Ipv4Addr, JobOwner)>,
     ) -> Result<(), NetworkError> {
         let state = self.state.lock().await;
-        let after = self.number_remote_groups(&state, owners);
+        let own = state.subnet.map(Subnet::block);
+        let remote = owners.into_iter().filter(|(ip, _)| own.is_none_or(|own| !own.contains(*ip)));
+        let remote: Vec<_> = remote.collect();
+        self.databases.lock().remote_owners.clone_from(&remote);
+        self.update_database_clients(&state).await?;
+        let after = self.number_remote_groups(&state, remote);
         let before = std::mem::replace(&mut *self.remote_groups.lock(), after.clone());
         if before == after && !self.is_outdated() {
             return Ok(());
@@ -271,11 +281,11 @@ impl Network {
     fn number_remote_groups(
         &self,
         state: &NetworkState,
-        owners: impl IntoIterator<Item = (Ipv4Addr, JobOwner)>,
+        remote: Vec<(Ipv4Addr, JobOwner)>,
     ) -> RemoteGroups {
-        let (own, mut groups) = (state.subnet.map(Subnet::block), self.groups.lock());
-        let remote = owners.into_iter().filter(|(ip, _)| own.is_none_or(|own| !own.contains(*ip)));
-        let remote = remote.map(|(ip, owner)| (ip, groups.number(self.config.policy(), owner)));
+        let mut groups = self.groups.lock();
+        let remote =
+            remote.into_iter().map(|(ip, owner)| (ip, groups.number(self.config.policy(), owner)));
         let remote: RemoteGroups = remote.filter(|(_, group)| *group != NO_GROUP).collect();
         let local = state.addresses.leases().values().map(|lease| lease.group);
         groups.retain(&local.chain(remote.values().copied()).collect());
@@ -544,6 +554,7 @@ impl Network {
         if let Some(rules) = self.name_rules(lease, network.gateway) {
             self.load_names(network.netns.clone(), rules).await?;
         }
+        self.update_database_clients(state).await?;
         self.fast_path.add(std::slice::from_ref(lease)).await;
         let veth = network.veth.as_str();
         Ok(link::with_netlink(async |handle| link::bring_up(&handle, veth).await).await?)
@@ -662,14 +673,23 @@ impl Network {
         let leases = state.addresses.leases();
         let overlay = state.overlay.as_ref();
         let remote = self.remote_groups.lock().clone();
-        let mut rules =
-            ruleset::complete(&self.config, state.subnet, overlay, &hosts, leases, &remote);
+        let clients = self.databases.lock().clients(leases);
+        let mut rules = ruleset::complete(
+            &self.config,
+            state.subnet,
+            overlay,
+            &hosts,
+            leases,
+            &remote,
+            &clients,
+        );
         rules.extend(state.floating_ip.iter().map(|it| ruleset::floating_ip(&self.config, it)));
         let tunnel = self.tunnel.lock().clone();
         rules.extend(
             tunnel.map(|it| wireguard::rules::chains(&self.config, &it, state.subnet, overlay)),
         );
         self.nft.load(&rules).await?;
+        self.databases.lock().loaded = clients;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;
         Ok(())

@@ -15,6 +15,10 @@
 //! Jobs of teams other than the default one have marks of their own, which older hosts drop. Such a
 //! job reaches another host's job only if both hosts know both addresses to be of the same group
 //! (ADR 25). Confined jobs have another mark that older hosts drop (ADR 29).
+//!
+//! A team's database server is in a group with its peers only, and its host decides which other jobs reach the
+//! database's port (ADR 62). Its replies from that port have the mark of the default team: a client of that team sends
+//! by the fast path, and must receive by it too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write as _};
@@ -25,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::addresses::Lease;
 use crate::config::{Config, DISCOVERD_PORT};
+use crate::databases::DatabaseClients;
 use crate::groups::NO_GROUP;
 use crate::job::Partition;
 use crate::link::{job_mac, veth_name};
@@ -74,12 +79,15 @@ pub(crate) fn complete(
     known_hosts: &BTreeSet<Ipv4Addr>,
     leases: &BTreeMap<JobId, Lease>,
     remote_groups: &RemoteGroups,
+    database_clients: &DatabaseClients,
 ) -> String {
     let mut text = remove(config);
     let table = &config.table;
     let _ = writeln!(text, "table inet {table} {{");
     text += &sets(config, overlay, known_hosts, leases);
     text += &group_sets(leases, remote_groups);
+    let clients = list(database_clients.iter().copied().map(client_element));
+    text += &set("database_clients", "ipv4_addr . ipv4_addr . inet_service", "", &clients);
     text += SAME_GROUP;
     text += GUARD;
     match subnet {
@@ -226,6 +234,26 @@ pub(crate) fn remote_groups(
     text
 }
 
+/// Replaces the clients of this host's database servers.
+pub(crate) fn database_clients(
+    config: &Config,
+    before: &DatabaseClients,
+    after: &DatabaseClients,
+) -> String {
+    let table = &config.table;
+    let mut text = String::new();
+    for (verb, these, others) in [("delete", before, after), ("add", after, before)] {
+        for element in these.difference(others).copied().map(client_element) {
+            let _ = writeln!(text, "{verb} element inet {table} database_clients {{ {element} }}");
+        }
+    }
+    text
+}
+
+fn client_element((client, server, port): (Ipv4Addr, Ipv4Addr, u16)) -> String {
+    format!("{client} . {server} . {port}")
+}
+
 /// Replaces the addresses of members.
 pub(crate) fn known_hosts(config: &Config, hosts: &BTreeSet<Ipv4Addr>) -> String {
     let table = &config.table;
@@ -285,7 +313,8 @@ fn sets(
 }
 
 /// The groups of all hosts' jobs, as a map for senders and as a set for receivers; this host's jobs
-/// that are not of the default team; its confined jobs, and the ports that are open to such jobs.
+/// that are not of the default team; its confined jobs, and the ports that are open to such jobs; the ports of its teams'
+/// database servers, and those of the default team's.
 fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> String {
     let remote = remote_groups.iter().flat_map(|(ip, group)| group_elements(*ip, *group));
     let all: Vec<_> = leases.values().flat_map(isolation_elements).chain(remote).collect();
@@ -297,6 +326,8 @@ fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> 
         + &set("teams", "ipv4_addr", "", &of("teams"))
         + &set("confined", "ipv4_addr", "", &of("confined"))
         + &set("for_confined", "ipv4_addr . inet_service", "", &of("for_confined"))
+        + &set("server_ports", "ipv4_addr . inet_service", "", &of("server_ports"))
+        + &set("for_default_team", "ipv4_addr . inet_service", "", &of("for_default_team"))
 }
 
 /// The elements of these sets for a job of this host.
@@ -306,6 +337,11 @@ fn isolation_elements(lease: &Lease) -> Vec<(&'static str, String)> {
     elements.extend(lease.confinement.is_confined.then(|| ("confined", lease.ip.to_string())));
     let open_ports = lease.confinement.open_ports.iter();
     elements.extend(open_ports.map(|port| ("for_confined", format!("{} . {port}", lease.ip))));
+    if let Some(server) = &lease.server {
+        let element = format!("{} . {}", lease.ip, server.port);
+        elements.extend(server.team.is_none().then(|| ("for_default_team", element.clone())));
+        elements.push(("server_ports", element));
+    }
     elements
 }
 
@@ -390,6 +426,9 @@ fn reachable_by_users(config: &Config, partitions: &[Partition]) -> String {
     }
     rules.join("\n    ")
 }
+
+/// Accepts the clients of this host's database servers.
+const TO_SERVERS: &str = "ip saddr . ip daddr . tcp dport @database_clients accept";
 
 /// Link-local addresses (RFC 3927), where clouds give a machine its secrets without authentication.
 const LINK_LOCAL: &str = "169.254.0.0/16";
@@ -479,6 +518,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
     type filter hook forward priority filter; policy accept;
     {relay}
     iifname != \"{bridge}\" oifname != \"{bridge}\" accept
+    ip saddr . tcp sport @server_ports ct direction original drop
     ct state vmap {{ established : accept, related : accept, invalid : drop }}
     iifname \"{bridge}\" goto job_to_net
     {through}
@@ -499,6 +539,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
 
   chain user_to_net {{
     {share}
+    {TO_SERVERS}
     {jobs}
     ip daddr @known_hosts tcp dport @router_ports accept
     ip daddr @known_hosts drop
@@ -629,12 +670,15 @@ impl PeerRules {
   }}
 
   chain peer_user_to_job {{
+    ip daddr . tcp dport @for_default_team accept
+    {TO_SERVERS}
     ip daddr @teams drop
     {jobs}
     drop
   }}
 
   chain peer_team_to_job {{
+    {TO_SERVERS}
     {system_jobs}
     drop
   }}
@@ -655,6 +699,7 @@ impl PeerRules {
 
   chain label {{
     ip saddr @confined ip dscp set {confined} accept
+    ip saddr . tcp sport @server_ports ct direction reply ip dscp set {user} accept
     ip saddr @teams goto team_label
     ip saddr @user ip dscp set {user} accept
     ip saddr @background ip dscp set {background} accept

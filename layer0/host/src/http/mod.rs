@@ -42,6 +42,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
     let routes = Router::new()
         .route("/host/jobs", get(jobs::list))
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
+        .route("/host/database-jobs/{id}", put(jobs::add))
         .route("/host/team-jobs/{id}", put(jobs::add))
         .route("/host/timed-jobs/{id}", put(jobs::add))
         .route("/host/v2/jobs/{id}", put(jobs::add))

@@ -96,7 +96,7 @@ pub(super) async fn prepare(
             active.internal_ip = external_ip.map(Into::into);
         })
         .await?;
-    if job.group().is_some() {
+    if connects_at_once(&job) {
         crate::remote_owners::exchange(host).await;
     }
     let job_dir = host.job_dir(id);
@@ -123,6 +123,15 @@ pub(super) async fn prepare(
         super::short_names::register(&job, ip, &mut spec);
     }
     Ok((spec, permit))
+}
+
+/// Whether a job is likely to connect to a job on another host as soon as it starts: to its group, its peers or its
+/// database.
+fn connects_at_once(job: &Job) -> bool {
+    let names_alias = |value: &String| value.split('.').any(host_api::is_database_alias);
+    let names_server = |value: &String| value.contains('-') && host_api::is_platform_service(value);
+    job.group().is_some()
+        || job.config.env.values().any(|value| names_alias(value) || names_server(value))
 }
 
 /// The description of a running job, without its mounts and network, for a command that joins it.
@@ -274,6 +283,7 @@ async fn network(host: &Host, job: &Job) -> Result<Option<JobNetwork>, PrepareEr
     let partition = description::partition_of(job)?;
     let mut request = JobRequest::new(job.id.clone(), partition);
     request.database = is_database(job);
+    request.server = job.database_server();
     request.confinement = confinement(job);
     request.team = job.team().map(str::to_owned);
     request.app_group = job.group();

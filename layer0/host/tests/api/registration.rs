@@ -49,6 +49,7 @@ fn discoverd(tasks: &Tasks, listener: tokio::net::TcpListener) -> (String, Writt
     let routes = Router::new()
         .route("/services/{service}/instances/{id}", put(instance))
         .route("/services/{service}/instances", get(instances))
+        .route("/services/{service}/meta", put(async || axum::Json(json!({"index": 7}))))
         .route("/services/{service}/leader", get(async || "{}"));
     let routes = kit_http::finish(routes.with_state(written.clone()));
     let addr = kit_http::serve(tasks, listener, routes).unwrap().addr();
@@ -217,6 +218,68 @@ async fn a_job_reaches_no_service_of_the_platform_or_of_another_team() {
 }
 
 #[tokio::test]
+async fn a_database_server_manages_only_its_own_service() {
+    let (bridge, tasks) = (Ipv4Addr::new(127, 77, 2, 1), Tasks::root("test"));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, written) = discoverd(&tasks, listener);
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let network = NetworkConfig { subnet: format!("{bridge}/24"), ..NetworkConfig::default() };
+    host.client.configure_network(&network).await.unwrap();
+    let config = DiscoverdConfig { url, ..DiscoverdConfig::default() };
+    host.client.configure_discoverd(&config).await.unwrap();
+    let own = format!("mongodb-{APP_ID}");
+    let mut job = machine.job("host1-server", &["wait", ""]).await;
+    (job.config.host_network, job.partition) = (false, "user".to_owned());
+    job.config.ports = vec![Port { port: 27017, proto: "tcp".to_owned(), service: None }];
+    for (key, value) in [
+        ("app_name", own.as_str()),
+        ("app", APP_ID),
+        ("team", "database.1"),
+        ("database-server", own.as_str()),
+        ("database-team", "retail"),
+    ] {
+        job.metadata.insert(format!("flynn-controller.{key}"), value.to_owned());
+    }
+    let mut events = host.client.events(Some(&job.id)).await.unwrap();
+    host.client.add_job(&job).await.unwrap();
+    kinds_until(&mut events, EventKind::Start).await;
+
+    let (proxy, addr) = (SocketAddr::from((bridge, 1111)), format!("{JOB_IP}:27017"));
+    let state = |service: &str, bytes: usize| {
+        let body = json!({"data": "x".repeat(bytes)}).to_string();
+        format!(
+            "PUT /services/{service}/meta HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
+             content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        )
+    };
+    for (service, status) in [
+        (own.clone(), 200),
+        (format!("{own}-0a1b2c3d"), 200),
+        (format!("{own}-api"), 401),
+        (own.replace("1111", "2222"), 401),
+        ("mongodb".to_owned(), 401),
+        ("shop-web".to_owned(), 401),
+    ] {
+        let get = format!(
+            "GET /services/{service}/instances HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n"
+        );
+        for request in [registration(&service, &addr), state(&service, 10), get] {
+            assert_eq!(ask(JOB_IP, proxy, &request).await, status, "{request}");
+        }
+    }
+    assert_eq!(ask(JOB_IP, proxy, &registration(&own, "10.0.0.9:27017")).await, 400);
+    assert_eq!(ask(JOB_IP, proxy, &state(&own, 70_000)).await, 400);
+    let (_, instance) =
+        written.lock().unwrap().iter().find(|(name, _)| *name == own).cloned().unwrap();
+    assert_eq!(instance["meta"]["FLYNN_JOB_ID"], "host1-server");
+    assert!(instance["meta"]["FLYNN_TEAM"].is_null(), "its clients could not resolve it");
+    host.stop_with_jobs().await;
+    tasks.stop();
+}
+
+#[tokio::test]
 async fn the_host_registers_a_member_under_its_short_names() {
     let machine = Machine::new();
     let host = machine.start().await;
@@ -271,6 +334,9 @@ async fn an_older_daemon_gets_no_job_of_a_team() {
     job.metadata = [(host_api::META_GROUP.to_owned(), APP_ID.to_owned())].into();
     let refusal = client.add_job(&job).await.unwrap_err();
     assert!(refusal.to_string().contains("cannot run the jobs of a group"), "{refusal}");
+    job.metadata = [(host_api::META_SERVER_SERVICE.to_owned(), "postgres-1".to_owned())].into();
+    let refusal = client.add_job(&job).await.unwrap_err();
+    assert!(refusal.to_string().contains("cannot run the database servers"), "{refusal}");
     let owners: Vec<_> = client.owners().await.unwrap().into_values().collect();
     assert_eq!(owners, [JobOwner { app: APP_ID.parse().ok(), ..JobOwner::default() }]);
     tasks.stop();

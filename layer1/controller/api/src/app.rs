@@ -92,11 +92,13 @@ impl App {
         if self.team.is_empty() { DEFAULT_TEAM } else { &self.team }
     }
 
-    /// The team that hosts know its jobs by. A preview has one of its own, with a name that no real team can have.
+    /// The team that hosts know its jobs by. A preview and a team's database server each have one of their own, with a
+    /// name that no real team can have.
     pub fn network_team(&self) -> String {
-        match self.id.as_ref().filter(|_| self.is_preview()) {
-            Some(id) => format!("preview.{id}"),
-            None => self.team_name().to_owned(),
+        match &self.id {
+            Some(id) if self.is_team_server() => format!("database.{id}"),
+            Some(id) if self.is_preview() => format!("preview.{id}"),
+            Some(_) | None => self.team_name().to_owned(),
         }
     }
 

@@ -143,6 +143,13 @@ impl<'a> JobBuilder<'a> {
         let partition = if self.app.is_confined() {
             metadata.insert(META_CONFINED.to_owned(), "true".to_owned());
             Partition::Background.as_str()
+        } else if self.app.is_team_server() {
+            metadata.insert(host_api::META_SERVER_SERVICE.to_owned(), self.app.name.clone());
+            if self.app.database_process() == Some(process_type) {
+                metadata
+                    .insert(host_api::META_SERVER_TEAM.to_owned(), self.app.team_name().to_owned());
+            }
+            Partition::User.as_str()
         } else if self.app.is_system() {
             Partition::System.as_str()
         } else {

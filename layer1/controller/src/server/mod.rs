@@ -60,6 +60,8 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     tracing::info!("ready");
     let activity = crate::observability::activity::keep_sending(controller.clone());
     controller.tasks().spawn_until_stop("activity", activity);
+    let clients = crate::apps::databases::clients::keep_publishing(controller.clone());
+    controller.tasks().spawn_until_stop("database clients", clients);
     let pool = || controller.pool().clone();
     let forwarding = crate::observability::activity::drains::keep_forwarding(controller.clone());
     controller.tasks().spawn_until_stop("activity for drains", after_release(pool(), forwarding));

@@ -91,6 +91,20 @@ pub(crate) async fn used_by(db: &impl Db, apps: Option<Vec<String>>) -> Result<V
     super::uncached::all(db, query, params! { apps }, |row| rows::text(row, "server")).await
 }
 
+/// The apps that have a resource on each server.
+pub(crate) async fn attached_apps(db: &impl Db) -> Result<host_api::AttachedApps> {
+    let query = "SELECT server, app_id::text AS app FROM resources JOIN app_resources ON resource_id = resources.id \
+         WHERE server IS NOT NULL AND deleted_at IS NULL";
+    let links = all(db, query, &[], |row| {
+        Ok((rows::text(row, "server")?, rows::parsed::<AppId>(row, "app")?))
+    });
+    let mut attached = host_api::AttachedApps::new();
+    for (server, app) in links.await? {
+        attached.entry(server).or_default().insert(app);
+    }
+    Ok(attached)
+}
+
 /// The servers that have had a resource of this provider removed.
 pub(crate) async fn with_removed(db: &impl Db, provider: &Provider) -> Result<Vec<String>> {
     let query = "SELECT DISTINCT server FROM resources \

@@ -5,6 +5,7 @@
 mod across;
 mod coexistence;
 mod confinement;
+mod databases;
 mod fastpath;
 mod floating_ip;
 mod life_cycle;

@@ -246,3 +246,26 @@ fn a_one_off_job_gets_the_files_and_the_settings_of_its_type() {
     assert_eq!((web.args.join(" "), web.env["B"].as_str()), ("/bin/web".to_owned(), "process"));
     assert!(job(&format!(r#"{{"artifacts":["{R}"]}}"#)).files.is_empty(), "a build gets none");
 }
+
+#[test]
+fn the_jobs_of_a_teams_server_are_no_system_jobs() {
+    let (release, images, kind) = (release(), images(), controller_api::ServerKind::Team);
+    let server = App {
+        id: A.parse().ok(),
+        ..App::team_server("postgres-1", "shop", kind, "postgres", "web", "of")
+    };
+    let job = |app: &App, process| {
+        let builder = JobBuilder::new(app, &release, &images).unwrap();
+        builder.formation_job(J.parse().unwrap(), process, Vec::new()).unwrap()
+    };
+    let (database, provider) = (job(&server, "web"), job(&server, "plain"));
+    for job in [&database, &provider] {
+        assert_eq!((job.partition.as_str(), job.server_service()), ("user", Some("postgres-1")));
+        assert_eq!(job.team(), Some(format!("database.{A}").as_str()));
+    }
+    assert_eq!(database.database_server().unwrap().team.as_deref(), Some("shop"));
+    assert_eq!(provider.database_server(), None);
+    let impostor =
+        app(r#"{"flynn-database-server":"team","flynn-controller.database-server":"postgres-1"}"#);
+    assert_eq!(job(&impostor, "web").server_service(), None);
+}

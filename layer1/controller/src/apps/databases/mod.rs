@@ -2,6 +2,7 @@
 //! because they matter most while there is none.
 
 pub(crate) mod backups;
+pub(crate) mod clients;
 mod empty;
 pub(crate) mod servers;
 pub(crate) mod spread;
