@@ -18,6 +18,8 @@ pub struct Facts {
     pub hosts: Option<Vec<Host>>,
     /// Each replicated database that has had a failover, by service; `None` if its state is unknown.
     pub failovers: Option<Vec<(String, Option<Failover>)>>,
+    /// The apps of the teams' database servers. Each has the name of its service.
+    pub team_servers: Vec<App>,
     /// What keeps failing in each of the platform's components, by name; `None` if that is unknown.
     pub components: Option<Vec<(String, Option<Vec<String>>)>>,
     pub backups: Option<Backups>,

@@ -89,7 +89,8 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
     }
     for (service, last) in readings.source(&facts.failovers, &[Kind::Failover]) {
         let reading = last.as_ref().map_or(Unknown, |last| failover(service, last, now));
-        readings.add(Kind::Failover, None, service, reading);
+        let server = facts.team_servers.iter().find(|app| app.name == *service);
+        readings.add(Kind::Failover, server, service, reading);
     }
     for (name, failures) in readings.source(&facts.components, &[Kind::ComponentFailing]) {
         let reading = failures.as_ref().map_or(Unknown, |failures| component(name, failures));
@@ -109,6 +110,9 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
         }
         readings.add(Kind::BackupFailed, None, "drill", backup_drill(backups));
     }
+    for server in &facts.team_servers {
+        readings.address_to_team(server);
+    }
     readings
 }
 
@@ -117,6 +121,20 @@ impl Readings {
     fn source<'a, T>(&mut self, source: &'a Option<Vec<T>>, kinds: &[Kind]) -> &'a [T] {
         self.known.extend(kinds.iter().filter(|_| source.is_some()));
         source.as_deref().unwrap_or_default()
+    }
+
+    /// Replaces the commands in a database server's alerts, because its team has no access to its app.
+    fn address_to_team(&mut self, server: &App) {
+        for (key, reading) in &mut self.by_key {
+            if let Bad(problem) = reading
+                && key.app.as_ref() == Some(&server.id)
+            {
+                problem.command = match key.kind == Kind::OutOfMemory {
+                    true => format!("flynn resource resize {} --memory SIZE", server.name),
+                    false => "flynn resource servers".to_owned(),
+                };
+            }
+        }
     }
 
     fn add(&mut self, kind: Kind, app: Option<&App>, subject: &str, reading: Reading) {

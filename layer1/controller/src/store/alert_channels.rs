@@ -8,6 +8,7 @@ use kit_egress::Url;
 use kit_pg::{Json as Jsonb, Row};
 use serde::{Deserialize, Serialize};
 
+use super::alerts::WATCHED;
 use super::change::Change;
 use super::encryption::columns::CHANNEL_DESTINATION;
 use super::{Db, all, execute, first, rows, scalar, uncached};
@@ -71,8 +72,11 @@ pub(crate) async fn list_all(db: &impl Db) -> Result<Vec<Stored>> {
 
 /// The apps that have channels, and `None` if the cluster has one.
 pub(crate) async fn owners(db: &impl Db) -> Result<BTreeSet<Option<String>>> {
-    let query = "SELECT DISTINCT app_id::text FROM alert_channels";
-    Ok(all(db, query, &[], |row| Ok(row.try_get(0)?)).await?.into_iter().collect())
+    let query = format!(
+        "SELECT app_id::text FROM alert_channels \
+         UNION SELECT server_id::text FROM {WATCHED} JOIN alert_channels ON app_id = user_id"
+    );
+    Ok(all(db, &query, &[], |row| Ok(row.try_get(0)?)).await?.into_iter().collect())
 }
 
 pub(crate) async fn insert(
@@ -101,7 +105,7 @@ pub(crate) async fn delete_of_deleted_apps(change: &Change<'_>) -> Result<()> {
     execute(change.tx(), query, &[]).await
 }
 
-/// Queues a message for the channels of the cluster and of `app`, or for the `only` one among them.
+/// Queues a message for the channels of the cluster, of `app` and of the apps with a database on it, or for the `only` one among them.
 pub(crate) async fn enqueue(
     change: &Change<'_>,
     app: Option<&str>,
@@ -109,10 +113,13 @@ pub(crate) async fn enqueue(
     status: AlertStatus,
     alert: &Alert,
 ) -> Result<()> {
-    let query = "INSERT INTO alert_deliveries (channel_id, status, alert) \
-         SELECT id, $3, $4 FROM alert_channels WHERE (app_id IS NULL OR app_id = $1::text::uuid) \
-           AND ($2::text IS NULL OR id = $2::text::uuid)";
-    uncached::execute(change.tx(), query, params! { app, only, status.as_str(), Jsonb(alert) })
+    let query = format!(
+        "INSERT INTO alert_deliveries (channel_id, status, alert) \
+         SELECT id, $3, $4 FROM alert_channels WHERE (app_id IS NULL OR app_id = $1::text::uuid \
+             OR app_id IN (SELECT user_id FROM {WATCHED} WHERE server_id = $1::text::uuid)) \
+           AND ($2::text IS NULL OR id = $2::text::uuid)"
+    );
+    uncached::execute(change.tx(), &query, params! { app, only, status.as_str(), Jsonb(alert) })
         .await
 }
 

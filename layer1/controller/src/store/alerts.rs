@@ -13,6 +13,11 @@ use crate::error::Result;
 
 const SELECT: &str = "SELECT kind, app_id::text AS app_id, apps.name AS app, subject, summary, cause, command, \
      occurrence, since, is_firing, good_since FROM alerts LEFT JOIN apps ON apps.id = app_id";
+/// The table `watched`: for each app, the app of each team's server that it has a database on. The app's channels get
+/// that server's alerts.
+pub(super) const WATCHED: &str = "(SELECT link.app_id AS user_id, server.id AS server_id FROM app_resources AS link \
+     JOIN resources ON resources.id = link.resource_id AND resources.deleted_at IS NULL \
+     JOIN apps AS server ON server.name = resources.server AND server.deleted_at IS NULL) AS watched";
 const IS_KEY: &str = "kind = $1 AND app_id IS NOT DISTINCT FROM $2::text::uuid AND subject = $3";
 
 /// Starts a round unless one started within `interval`, and returns the database's time.
@@ -35,10 +40,11 @@ pub(crate) async fn lock(change: &Change<'_>) -> Result<()> {
     execute(change.tx(), "SELECT 1 FROM alert_rounds FOR UPDATE", &[]).await
 }
 
-/// The firing alerts of one app or of all, oldest first.
+/// The firing alerts of one app and its database servers, or of all, oldest first.
 pub(crate) async fn firing(db: &impl Db, app: Option<&str>) -> Result<Vec<Alert>> {
     let query = format!(
-        "{SELECT} WHERE is_firing AND ($1::text IS NULL OR app_id = $1::text::uuid) \
+        "{SELECT} WHERE is_firing AND ($1::text IS NULL OR app_id = $1::text::uuid \
+           OR app_id IN (SELECT server_id FROM {WATCHED} WHERE user_id = $1::text::uuid)) \
          ORDER BY since, kind, subject"
     );
     uncached::all(db, &query, &[&app], alert).await
@@ -86,9 +92,11 @@ pub(crate) async fn delete(change: &Change<'_>, key: &Key) -> Result<()> {
 
 /// Deletes the alerts that no channel gets: they are not evaluated any more.
 pub(crate) async fn delete_unwatched(change: &Change<'_>) -> Result<()> {
-    let query = "DELETE FROM alerts WHERE kind <> 'error-rate' AND NOT EXISTS \
-         (SELECT 1 FROM alert_channels WHERE app_id IS NULL OR app_id = alerts.app_id)";
-    execute(change.tx(), query, &[]).await
+    let query = format!(
+        "DELETE FROM alerts WHERE kind <> 'error-rate' AND NOT EXISTS (SELECT 1 FROM alert_channels WHERE app_id IS NULL \
+           OR app_id = alerts.app_id OR app_id IN (SELECT user_id FROM {WATCHED} WHERE server_id = alerts.app_id))"
+    );
+    execute(change.tx(), &query, &[]).await
 }
 
 fn alert(row: &Row) -> Result<Alert> {

@@ -222,3 +222,26 @@ fn an_unbuilt_push_alerts_until_a_later_one_is_built() {
         states = next;
     }
 }
+
+#[test]
+fn the_alerts_of_a_teams_server_belong_to_its_app_and_name_the_teams_commands() {
+    let server = App { id: "2".to_owned(), name: "postgres-1".to_owned() };
+    let last_out_of_memory = process(0, 0).last_crash;
+    let last = Some(Failover { at: ago(5), reason: "gone".to_owned(), has_recovered: true });
+    let facts = Facts {
+        processes: Some(vec![Process { app: server.clone(), last_out_of_memory, ..process(0, 0) }]),
+        failovers: Some(vec![("postgres".to_owned(), last.clone()), (server.name.clone(), last)]),
+        team_servers: vec![server],
+        ..Facts::default()
+    };
+    let (states, _) = advance(&States::new(), &evaluate(&facts, ago(0)), ago(0));
+    let found: Vec<_> = states
+        .iter()
+        .map(|(key, state)| (key.app.as_deref(), state.problem.command.as_str()))
+        .collect();
+    let resize = "flynn resource resize postgres-1 --memory SIZE";
+    assert_eq!(
+        found,
+        [(Some("2"), resize), (None, "flynn pg status"), (Some("2"), "flynn resource servers")]
+    );
+}

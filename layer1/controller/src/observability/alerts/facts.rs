@@ -23,7 +23,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(25);
 const CONCURRENT_REQUESTS: usize = 32;
 
-/// `owners` are the apps that have channels, and `None` for the cluster. Fails only if the database is unavailable.
+/// `owners` are the apps whose alerts a channel gets, and `None` for the cluster. Fails only if the database is unavailable.
 pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>) -> Result<Facts> {
     let is_cluster = owners.contains(&None);
     let db = alerter.pool.client().await?;
@@ -43,11 +43,17 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
             apps.insert(app.id, app.name);
         }
     }
-    let mut services = None;
-    if is_cluster {
+    let servers = crate::store::team_servers::list(&db).await?.into_iter();
+    facts.team_servers =
+        servers.filter_map(|app| Some(App { id: app.id?.to_string(), name: app.name })).collect();
+    let services = if is_cluster {
         facts.backups = known(alert_facts::backups(&db).await).flatten();
-        services = known(alert_facts::database_services(&db).await);
-    }
+        known(alert_facts::database_services(&db).await)
+    } else {
+        let watched =
+            facts.team_servers.iter().filter(|app| owners.contains(&Some(app.id.clone())));
+        Some(watched.map(|app| app.name.clone()).collect())
+    };
     drop(db);
     let Some(discoverd) = &alerter.discoverd else { return Ok(facts) };
     let is_continuous =
@@ -56,7 +62,7 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
         limited(!owners.is_empty(), job_recorders(discoverd)),
         limited(true, traffic(discoverd, apps)),
         limited(is_cluster, hosts(discoverd)),
-        limited(is_cluster, failovers(discoverd, services)),
+        limited(true, failovers(discoverd, services)),
         limited(is_cluster, Box::pin(components(discoverd))),
         limited(is_continuous, continuous_backup(discoverd)),
     );

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use appliance_api::provider::ProviderClient;
 use controller_api::{
-    DatabaseBackups, DatabaseCluster, DatabaseServer, Provider, Resource, ResourceUsage, Timestamp,
+    DatabaseBackups, DatabaseCluster, DatabaseEngine, DatabaseServer, Provider, Resource,
+    ResourceUsage, Timestamp,
 };
 use discoverd_api::Client as Discoverd;
 use futures_util::future::join_all;
@@ -61,6 +62,8 @@ impl Database {
 pub(crate) struct Inventory {
     providers: Vec<Provider>,
     resources: Vec<Resource>,
+    /// The teams' servers that have a provider of their own.
+    servers: BTreeSet<String>,
     backup_times: BTreeMap<String, Timestamp>,
 }
 
@@ -73,8 +76,11 @@ impl Inventory {
         if store::hold::is_held(db).await? {
             providers.retain(|provider| !crate::apps::hold::is_outside(provider));
         }
+        let mut servers = store::team_servers::list(db).await?;
+        servers.retain(|app| app.database_provider() != Some(DatabaseEngine::REDIS.provider));
         Ok(Self {
             providers,
+            servers: servers.into_iter().map(|app| app.name).collect(),
             resources: resources.into_iter().map(|owned| owned.resource).collect(),
             backup_times: store::metrics::backup_times(db).await?,
         })
@@ -87,7 +93,11 @@ impl Inventory {
         http: &kit_http::Client,
         discoverd: Option<&Discoverd>,
     ) -> Vec<Database> {
-        let usage = join_all(self.providers.iter().map(|provider| self.usage(http, provider)));
+        let mut polls = Vec::new();
+        for (url, resources) in self.by_provider_url() {
+            polls.push(provider_usage(http, url, resources));
+        }
+        let usage = join_all(polls);
         let (mut databases, usage) = tokio::join!(self.poll_servers(http, discoverd), usage);
         let mut usage: BTreeMap<_, _> = usage.into_iter().flatten().collect();
         databases.retain(|database| usage.contains_key(&database.id));
@@ -132,32 +142,41 @@ impl Inventory {
         databases.collect()
     }
 
-    /// The usage of a provider's resources by ID. Empty if the provider knows only the original's protocol.
-    async fn usage(
-        &self,
-        http: &kit_http::Client,
-        provider: &Provider,
-    ) -> BTreeMap<String, Option<ResourceUsage>> {
-        let resources: Vec<_> =
-            self.resources.iter().filter(|resource| resource.provider == provider.id).collect();
-        let mut usage: BTreeMap<_, _> =
-            resources.iter().map(|resource| (resource_id(resource), None)).collect();
-        if resources.is_empty() {
-            return usage;
+    fn by_provider_url(&self) -> BTreeMap<String, Vec<&Resource>> {
+        let mut groups = BTreeMap::<String, Vec<_>>::new();
+        for resource in &self.resources {
+            let Some(provider) = self.providers.iter().find(|it| it.id == resource.provider) else {
+                continue;
+            };
+            let server = resource.database_service().filter(|name| self.servers.contains(*name));
+            let url =
+                server.map_or_else(|| provider.url.clone(), controller_api::server_provider_url);
+            groups.entry(url).or_default().push(resource);
         }
-        let client = ProviderClient::new(http.clone(), &provider.url);
-        match timeout(REQUEST_TIMEOUT, client.describe()).await {
-            Ok(Ok(Some(_))) => {}
-            Ok(Ok(None)) => return BTreeMap::new(),
-            Ok(Err(_)) | Err(_) => return usage,
-        }
-        let mut polls = Vec::new();
-        for resource in resources {
-            polls.push(poll_usage(&client, resource));
-        }
-        usage.extend(run_limited(polls, REQUESTS_PER_PROVIDER).await);
-        usage
+        groups
     }
+}
+
+/// The usage of a provider's resources by ID. Empty if the provider knows only the original's protocol.
+async fn provider_usage(
+    http: &kit_http::Client,
+    url: String,
+    resources: Vec<&Resource>,
+) -> BTreeMap<String, Option<ResourceUsage>> {
+    let mut usage: BTreeMap<_, _> =
+        resources.iter().map(|resource| (resource_id(resource), None)).collect();
+    let client = ProviderClient::new(http.clone(), &url);
+    match timeout(REQUEST_TIMEOUT, client.describe()).await {
+        Ok(Ok(Some(_))) => {}
+        Ok(Ok(None)) => return BTreeMap::new(),
+        Ok(Err(_)) | Err(_) => return usage,
+    }
+    let mut polls = Vec::new();
+    for resource in resources {
+        polls.push(poll_usage(&client, resource));
+    }
+    usage.extend(run_limited(polls, REQUESTS_PER_PROVIDER).await);
+    usage
 }
 
 fn resource_id(resource: &Resource) -> String {

@@ -149,6 +149,31 @@ async fn restarts_of_unhealthy_jobs_send_one_alert_and_one_all_clear() {
 }
 
 #[tokio::test]
+async fn the_alerts_of_a_teams_server_reach_the_apps_with_a_database_on_it() {
+    let it = Fixture::start().await;
+    let user = it.server.post("/apps", r#"{"name":"user"}"#).await.field("id");
+    it.server.post("/apps", r#"{"name":"other"}"#).await.field("id");
+    // The app whose jobs the fixture records plays the server.
+    let setup = format!(
+        "WITH provider AS (INSERT INTO providers (name, url) VALUES ('db', 'http://db.test') RETURNING id), \
+         resource AS (INSERT INTO resources (provider_id, external_id, server) \
+           SELECT id, '1', 'demo' FROM provider RETURNING id) \
+         INSERT INTO app_resources (app_id, resource_id) SELECT '{user}'::uuid, id FROM resource"
+    );
+    it.server.sql(&setup).await;
+    let _worker = it.worker(None).await;
+    it.channel("/apps/user", "user", "webhook").await;
+    it.channel("/apps/other", "other", "webhook").await;
+    it.exit(1, 137, Some(controller_api::OUT_OF_MEMORY)).await;
+    let receivers: Vec<_> = it.settle().await.into_iter().map(|(name, _)| name).collect();
+    assert_eq!(receivers, ["user"]);
+    assert!(it.settle().await.is_empty());
+    assert_eq!(it.server.get("/apps/user/alerts").await.json()[0]["kind"], "out-of-memory");
+    assert_eq!(it.server.get("/apps/other/alerts").await.json(), json!([]));
+    it.stop().await;
+}
+
+#[tokio::test]
 async fn a_crash_loop_sends_one_alert_and_one_all_clear_across_killed_workers() {
     let it = Fixture::start().await;
     let (first, second) = (it.worker(None).await, it.worker(None).await);
