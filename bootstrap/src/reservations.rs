@@ -11,7 +11,7 @@ pub(crate) const SMALL: i64 = 16 << 20;
 /// A component whose memory grows with its connections.
 pub(crate) const MEDIUM: i64 = 32 << 20;
 /// The database servers, each with its driver.
-pub(crate) const POSTGRES: i64 = 160 << 20;
+pub(crate) const POSTGRES: i64 = 96 << 20;
 pub(crate) const MARIADB: i64 = 128 << 20;
 pub(crate) const MONGODB: i64 = 192 << 20;
 const LIMIT: i64 = 1 << 30;
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn ten_apps_with_databases_a_build_and_a_deployment_fit_on_a_2_gb_server() {
         let default = WireDefaults::default().reservation;
-        let mut jobs = single_host(&["redis", "postgres-backup"]);
+        let mut jobs = single_host(&["redis", "postgres-backup", "flynn-postgres-17"]);
         // The provider creates the app of a Redis server, with this request.
         jobs.push(Bytes::mib(64).0);
         jobs.extend([default.memory.0; 10 + 1 + 1]);

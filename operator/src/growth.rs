@@ -159,11 +159,19 @@ async fn scale(discoverd: &Client, report: &impl Fn(&str)) -> anyhow::Result<()>
     let DirectAccess { url, key, .. } = DirectAccess::find(&Target::default()).await?;
     let controller = controller_api::Client::new(&url, &key)?;
     for app in scaling::apps(&controller).await? {
+        let is_of_team = app.is_team_server();
         let (name, (_, record)) = (app.name, read(discoverd).await?);
         if record.is_scaled || record.scaled_apps.contains(&name) {
             continue;
         }
-        let counts = scaling::scale(&controller, &name).await;
+        let counts = match scaling::scale(&controller, &name).await {
+            // A team's quota must not keep the platform from growing. `doctor` reports the server.
+            Err(error) if is_of_team && scaling::is_refusal(&error) => {
+                report(&format!("did not scale {name}: {error:#}"));
+                Ok(controller_api::ProcessCounts::new())
+            }
+            counts => counts,
+        };
         for (process, count) in counts.with_context(|| format!("cannot scale {name}"))? {
             report(&format!("scaled {name} to {process}={count}"));
         }

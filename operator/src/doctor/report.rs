@@ -191,6 +191,8 @@ pub(crate) struct Platform {
     pub(crate) renamed: BTreeMap<String, String>,
     /// The teams of apps, by app name.
     pub(crate) teams: BTreeMap<String, String>,
+    /// The teams' database servers by name, and whether somebody has chosen the number of their replicas.
+    pub(crate) team_servers: BTreeMap<String, bool>,
     /// The IDs of the apps' groups, by app name. It is empty for an app outside a group.
     pub(crate) groups: BTreeMap<String, String>,
 }

@@ -37,6 +37,12 @@ pub(super) async fn scale(controller: &Client, name: &str) -> anyhow::Result<Pro
     Ok(counts)
 }
 
+/// Whether the controller has refused a request, so that repeating it would not help.
+pub(super) fn is_refusal(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<kit_http::ClientError>();
+    matches!(error, Some(kit_http::ClientError::Api { status, error }) if status.is_client_error() && !error.retry)
+}
+
 /// Only process types that have one job and no tags grow: anything else is an operator's choice or an unused engine.
 fn changes(app: &App, formation: &Formation) -> ProcessCounts {
     let mut counts = cluster_counts(app);
@@ -51,7 +57,7 @@ fn changes(app: &App, formation: &Formation) -> ProcessCounts {
 /// The counts that are higher on several hosts than on one.
 fn cluster_counts(app: &App) -> ProcessCounts {
     let mut counts = ProcessCounts::new();
-    if !app.is_system() {
+    if !app.is_system() || app.meta.contains_key(controller_api::META_DATABASE_REPLICAS) {
         return counts;
     }
     counts.extend(app.database_process().map(|process| (process.to_owned(), SERVERS)));
@@ -68,7 +74,7 @@ fn cluster_counts(app: &App) -> ProcessCounts {
 
 #[cfg(test)]
 mod tests {
-    use controller_api::{META_DATABASE, META_SYSTEM_APP};
+    use controller_api::{META_DATABASE, META_DATABASE_REPLICAS, META_SYSTEM_APP, ServerKind};
     use serde_json::json;
 
     use super::*;
@@ -83,7 +89,19 @@ mod tests {
         };
         let (controller, postgres) = (system("controller", None), system("postgres", None));
         let (redis, mysql) = (system("redis-1", Some("redis")), system("mariadb", Some("mariadb")));
+        let team = App::team_server(
+            "postgres-1",
+            "shop",
+            ServerKind::Team,
+            "postgres",
+            "postgres",
+            "template",
+        );
+        let mut chosen = team.clone();
+        chosen.meta.insert(META_DATABASE_REPLICAS.to_owned(), "1".to_owned());
         for (app, counts, tags, expected) in [
+            (&team, json!({"postgres": 1, "web": 1}), json!({}), json!({"postgres": 3})),
+            (&chosen, json!({"postgres": 1, "web": 1}), json!({}), json!({})),
             (&controller, json!({"web": 1, "worker": 4}), json!({}), json!({"web": 2})),
             (
                 &postgres,

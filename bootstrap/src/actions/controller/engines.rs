@@ -79,7 +79,8 @@ pub(super) fn restart_notice(apps: &str) -> String {
     )
 }
 
-/// Gives the apps of an engine's resources its image, one after the other. A failure does not stop the others.
+/// Gives the servers of an engine or a template its image, one after the other. A failure does not stop the others,
+/// and a team's server does not fail the update, because the team could then block all updates.
 pub(super) async fn refresh_resources(
     spec: &AppSpec,
     image: &Artifact,
@@ -92,19 +93,21 @@ pub(super) async fn refresh_resources(
         let is_own = app.meta.get(META_DATABASE_OF).is_some_and(|engine| engine == spec.name);
         is_own && app.is_system() && app.release.is_some()
     });
-    let (mut result, mut kept) = (Ok(Change::None), Vec::new());
+    let (mut result, mut kept, mut notices) = (Ok(Change::None), Vec::new(), Vec::new());
     for app in apps {
         match refresh_resource(&app, image, &client, context, mode).await {
             Ok(Change::None) => {}
             Ok(Change::Kept(_)) => kept.push(app.name),
+            Err(error) if app.is_team_server() => notices.push(format!(
+                "{0} was not updated: {1}. See `flynn -a {0} log`, then run `flynn-host update` again",
+                app.name,
+                kit_diagnostics::with_causes(&error)
+            )),
             other => result = result.and(other),
         }
     }
-    if kept.is_empty() {
-        result
-    } else {
-        result.map(|_| Change::Kept(restart_notice(&kept.join(", "))))
-    }
+    notices.extend((!kept.is_empty()).then(|| restart_notice(&kept.join(", "))));
+    if notices.is_empty() { result } else { result.map(|_| Change::Kept(notices.join("\n"))) }
 }
 
 async fn refresh_resource(

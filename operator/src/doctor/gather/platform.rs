@@ -231,6 +231,10 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
     report.platform.backups = backups;
     apply_renames(report, &apps);
     report.platform.teams = apps.iter().map(|app| (app.name.clone(), app.network_team())).collect();
+    for app in apps.iter().filter(|app| app.is_team_server()) {
+        let is_chosen = app.meta.contains_key(controller_api::META_DATABASE_REPLICAS);
+        report.platform.team_servers.insert(app.name.clone(), is_chosen);
+    }
     let group = |app: &controller_api::App| app.group_id().map(ToString::to_string);
     report.platform.groups =
         apps.iter().map(|app| (app.name.clone(), group(app).unwrap_or_default())).collect();
@@ -278,8 +282,8 @@ fn desired(formations: &[ExpandedFormation]) -> Vec<DesiredJobs> {
             of_type.count += *count as usize;
             of_type.app.clone_from(&app.name);
             of_type.process.clone_from(process);
-            // Nothing depends on the dashboard.
-            of_type.system = app.is_system() && !app.is_confined();
+            // The platform does not depend on the dashboard or on a team's database server.
+            of_type.system = app.is_system() && !app.is_confined() && !app.is_team_server();
             of_type.on_every_host |= spec.is_some_and(|spec| spec.omni);
             of_type.tagged |= formation.tags.get(process).is_some_and(|tags| !tags.is_empty());
         }

@@ -11,9 +11,11 @@ const NAMED: usize = 5;
 pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let hosts = report.responding().count();
     let databases = report.platform.app_databases.iter();
-    databases
-        .flat_map(|database| finding(database, hosts).into_iter().chain(restricted(database)))
-        .collect()
+    let findings = databases.flat_map(|database| {
+        let is_chosen = report.platform.team_servers.get(&database.name).copied();
+        finding(database, hosts, is_chosen).into_iter().chain(restricted(database))
+    });
+    findings.collect()
 }
 
 fn restricted(database: &AppDatabase) -> impl Iterator<Item = Finding> {
@@ -26,7 +28,8 @@ fn restricted(database: &AppDatabase) -> impl Iterator<Item = Finding> {
     })
 }
 
-fn finding(database: &AppDatabase, hosts: usize) -> Option<Finding> {
+/// `is_chosen` tells for a team's server whether somebody has chosen the number of its replicas.
+fn finding(database: &AppDatabase, hosts: usize, is_chosen: Option<bool>) -> Option<Finding> {
     let (name, which) = (&database.name, describe(&database.name, &database.users));
     let away = |reason: &str| {
         Finding::critical("app-database-away", format!("{which} accepts no writes: {reason}"))
@@ -42,15 +45,16 @@ fn finding(database: &AppDatabase, hosts: usize) -> Option<Finding> {
                 Finding::warning("app-database-degraded", format!("{which}: {problems}"))
                     .why("another failure may stop its writes")
             }
-            None if hosts >= 3 && !cluster.spans_three_hosts() => {
+            None if hosts >= 3 && is_chosen != Some(true) && !cluster.spans_three_hosts() => {
                 let seen = format!(
                     "{which} has servers on fewer than three hosts, although there are {hosts}"
                 );
                 let found = Finding::note("app-database-single", seen)
                     .why("it may be unavailable while one host is down");
-                return Some(
-                    found.next(format!("flynn -a {name} scale   # scale its servers to 3")),
-                );
+                return Some(found.next(match is_chosen {
+                    Some(_) => format!("flynn resource resize {name} --replicas 3"),
+                    None => format!("flynn -a {name} scale   # scale its servers to 3"),
+                }));
             }
             None => return None,
         },
@@ -97,7 +101,7 @@ mod tests {
             let cluster =
                 Ok(DatabaseCluster { servers: servers.to_vec(), ..DatabaseCluster::default() });
             let (name, users) = ("db".to_owned(), vec!["shop".to_owned()]);
-            finding(&AppDatabase { name, users, cluster, restricted: Vec::new() }, hosts)
+            finding(&AppDatabase { name, users, cluster, restricted: Vec::new() }, hosts, None)
         };
         for (servers, hosts, code) in [
             (vec![primary.clone()], 1, None),

@@ -13,6 +13,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     let mut all: Vec<_> = hosts.filter_map(|(host, it)| old_daemon(host, it, has_teams)).collect();
     all.extend(wrong_team(report));
     all.extend(wrong_group(report));
+    all.extend(privileged_servers(report));
     all
 }
 
@@ -54,6 +55,26 @@ fn wrong_team(report: &ClusterReport) -> Vec<Finding> {
             .or_if("for a one-off job", format!("flynn -a {app} kill {job}"))
     };
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(finding).collect()
+}
+
+/// An older scheduler starts the jobs of a team's database server as system jobs.
+fn privileged_servers(report: &ClusterReport) -> Vec<Finding> {
+    let jobs = report.responding().flat_map(|(_, response)| &response.jobs);
+    let privileged = jobs.filter(|job| {
+        job.state == JobState::Active
+            && job.team.is_none()
+            && report.platform.team_servers.contains_key(&job.app)
+    });
+    let finding = |job: &JobReport| {
+        let (app, id) = (&job.app, &job.id);
+        Finding::critical(
+            "database-server-privileged",
+            format!("database server {app} has a system job"),
+        )
+        .why("an older scheduler started it, and code that runs in it can control the cluster")
+        .next(format!("flynn -a {app} kill {id}"))
+    };
+    privileged.map(finding).collect()
 }
 
 /// Jobs that started before their app joined or left a group, or that an older scheduler started.

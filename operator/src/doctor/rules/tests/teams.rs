@@ -40,3 +40,16 @@ fn jobs_in_the_wrong_group() {
         check(3, change, expected);
     }
 }
+
+#[test]
+fn a_teams_database_server_with_a_system_job() {
+    let critical = "critical database-server-privileged flynn -a db kill host2-db";
+    for (team, expected) in [(Some("database.1"), ""), (None, critical)] {
+        let change = |report: &mut ClusterReport| {
+            report.platform.team_servers.insert("db".to_owned(), false);
+            let job = JobReport { team: team.map(str::to_owned), ..job("host2", "db", "postgres") };
+            report.hosts[1].response.as_mut().unwrap().jobs.push(job);
+        };
+        check(3, change, expected);
+    }
+}
