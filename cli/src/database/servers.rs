@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use controller_api::{DatabaseCluster, DatabaseServer};
+use controller_api::{DatabaseCluster, DatabaseEngine, DatabaseServer};
 use kit_terminal::Table;
 use kit_units::format_size;
 use tokio::time::{Instant, sleep};
 
-use super::{Engine, all_databases};
+use super::{Engine, current_env};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -55,9 +55,14 @@ pub(super) async fn fail_over(
         // The platform's own database has no marker for its process type, which has the name of its app.
         let app = controller.app(service).await.unwrap_or_default();
         let process = app.database_process().unwrap_or(service);
-        return Err(Error::msg(format!("cannot fail over: {} has only one server", engine.title)).hint(format!(
-            "a failover needs three hosts; once the cluster has them, run `flynn -a {service} scale {process}=3`"
-        )));
+        let command = match app.is_team_server() {
+            true => format!("flynn resource resize {service} --replicas 3"),
+            false => format!("flynn -a {service} scale {process}=3"),
+        };
+        return Err(Error::msg(format!("cannot fail over: {} has only one server", engine.title))
+            .hint(format!(
+                "a failover needs three hosts; once the cluster has them, run `{command}`"
+            )));
     }
     let to = args.to.map(|wanted| find(&before, &wanted, engine.command)).transpose()?;
     let started = if args.alone {
@@ -79,7 +84,30 @@ pub(super) async fn fail_over(
         .stdout(format!("{} is the primary and accepts writes.", name(&after, &after.servers[0])))
 }
 
-/// The servers of all of an engine's databases, or those of one that has its own.
+/// The service of the app's database. `None` selects the shared server: if the app has no database, and while the
+/// platform's own database is unavailable, without which the controller knows no apps.
+async fn service_of_app(
+    engine: &Engine,
+    controller: &Controller,
+    app: &str,
+) -> Result<Option<String>> {
+    if engine.service == DatabaseEngine::POSTGRES.service {
+        let platform = optional(controller.database_cluster("postgres").await)?;
+        if platform.is_some_and(|cluster| !cluster.servers.iter().any(|server| server.read_write)) {
+            return Ok(None);
+        }
+    }
+    let env = current_env(controller, app).await?;
+    match engine.name(controller, app, &env, None).await? {
+        None => Ok(env.get(engine.marker).cloned()),
+        Some(db) => {
+            let resource = engine.resource(controller, app, Some(&db)).await?;
+            Ok(resource.database_service().map(str::to_owned))
+        }
+    }
+}
+
+/// The servers of the app's database, or the shared ones of an engine.
 struct Servers<'a> {
     engine: &'a Engine,
     controller: Controller,
@@ -89,9 +117,17 @@ struct Servers<'a> {
 impl<'a> Servers<'a> {
     async fn find(engine: &'a Engine, db: Option<&str>, context: &Context<'_>) -> Result<Self> {
         let (controller, service) = match (engine.service, db) {
-            (Some(_), Some(_)) => return Err(all_databases()),
-            (Some(service), None) => (context.controller()?, service.to_owned()),
-            (None, _) => {
+            (Some(shared), None) => {
+                let controller = context.controller()?;
+                let own = match context.controller_and_app() {
+                    Ok((_, app)) if app != shared => {
+                        service_of_app(engine, &controller, &app).await?
+                    }
+                    Ok(_) | Err(_) => None,
+                };
+                (controller, own.unwrap_or_else(|| shared.to_owned()))
+            }
+            (None, _) | (_, Some(_)) => {
                 let (controller, app) = context.controller_and_app()?;
                 let resource = engine.resource(&controller, &app, db).await?;
                 (controller, resource.database_service().unwrap_or_default().to_owned())
@@ -105,7 +141,7 @@ impl<'a> Servers<'a> {
         if let Some(cluster) = found.filter(|cluster| !cluster.servers.is_empty()) {
             return Ok(cluster);
         }
-        let controller_api::DatabaseEngine { title, provider, .. } = self.engine.names;
+        let DatabaseEngine { title, provider, .. } = self.engine.names;
         let status = self.controller.provider_status(provider).await;
         Err(Error::msg(format!("no {title} servers found")).hint(
             if status.is_ok_and(|status| !status.started) {

@@ -54,3 +54,19 @@ async fn controller_errors_are_printed() {
     assert_eq!(output.status, 1);
     assert!(output.err.contains("the cluster has other peers: use a failover"), "{output:?}");
 }
+
+#[tokio::test]
+async fn an_app_selects_its_own_server_unless_the_platforms_database_is_unavailable() {
+    for (platform, host) in [
+        (chain("host1", "host2"), "host3"),
+        (chain("host1", "host2").replace("true", "false"), "host1"),
+    ] {
+        let controller = Controller::start().await;
+        controller
+            .answer(CLUSTER, &platform)
+            .answer("GET /apps/shop/release", r#"{"env":{"FLYNN_POSTGRES":"postgres-1"}}"#)
+            .answer("GET /databases/postgres-1", &chain("host3", "host2"));
+        let output = TestUser::with(&controller).flynn("-a shop pg status").await;
+        assert!(output.out.lines().nth(1).is_some_and(|line| line.starts_with(host)), "{output:?}");
+    }
+}

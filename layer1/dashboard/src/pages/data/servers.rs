@@ -1,5 +1,6 @@
 //! The cluster's database servers: their roles and lag, and failovers.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use askama::Template;
@@ -19,7 +20,7 @@ use crate::page::{Page, View, render};
 use crate::ui::{self, Badge, Command, Tone, Unit};
 use crate::visitor::Api;
 
-/// Each Redis database has its own servers, so they are paged.
+/// Each team and each Redis database has its own servers, so they are paged.
 const PER_PAGE: usize = 10;
 /// Promoting an asynchronous replica takes two failovers.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(90);
@@ -35,7 +36,7 @@ pub(super) fn routes() -> Routes {
 struct Servers {
     engine: DatabaseEngine,
     service: String,
-    /// The app whose database they serve, if they serve only one.
+    /// An app whose database they serve, unless all teams share them.
     app: Option<String>,
     is_started: bool,
     cluster: Option<DatabaseCluster>,
@@ -132,9 +133,21 @@ async fn owner(page: &Page, resource: &Resource) -> Option<String> {
     page.api.app(resource.apps.first()?.as_str()).await.ok().map(|app: App| app.name)
 }
 
-async fn read_redis(page: &Page, resource: &Resource) -> Servers {
+/// One database of each server that is not shared.
+async fn own_servers(page: &Page) -> Vec<(DatabaseEngine, Resource)> {
+    let mut found = Vec::new();
+    for engine in DatabaseEngine::ALL {
+        let mut seen = BTreeSet::from([engine.service.map(str::to_owned), None]);
+        let mut resources = page.api.provider_resources(engine.provider).await.unwrap_or_default();
+        resources.retain(|resource| seen.insert(resource.database_service().map(str::to_owned)));
+        found.extend(resources.into_iter().map(|resource| (engine, resource)));
+    }
+    found
+}
+
+async fn read_own(page: &Page, engine: DatabaseEngine, resource: &Resource) -> Servers {
     let service = resource.database_service().unwrap_or_default().to_owned();
-    Servers::read(page, DatabaseEngine::REDIS, service, owner(page, resource).await).await
+    Servers::read(page, engine, service, owner(page, resource).await).await
 }
 
 async fn show(page: Page, Query(Paging { skip }): Query<Paging>) -> View {
@@ -144,13 +157,12 @@ async fn show(page: Page, Query(Paging { skip }): Query<Paging>) -> View {
         .filter_map(|engine| Some(Servers::read(&page, engine, engine.service?.to_owned(), None)));
     let shared = join_all(shared.collect::<Vec<_>>());
     let own = async {
-        let resources =
-            page.api.provider_resources(DatabaseEngine::REDIS.provider).await.unwrap_or_default();
+        let resources = own_servers(&page).await;
         let shown: Vec<_> = resources
             .iter()
             .skip(skip)
             .take(PER_PAGE)
-            .map(|resource| read_redis(&page, resource))
+            .map(|(engine, resource)| read_own(&page, *engine, resource))
             .collect();
         (join_all(shown).await, resources.len())
     };
