@@ -61,6 +61,7 @@ mod snapshot_faults;
 mod starvation;
 mod talking;
 mod team_networks;
+mod team_servers;
 mod tutorial;
 mod update;
 mod volume_databases;

@@ -73,7 +73,7 @@ fn apps_connect_only_within_their_team() {
 }
 
 /// Which of the addresses a one-off job of the app can connect to.
-fn dial(
+pub(crate) fn dial(
     platform: &Platform,
     app: &str,
     addresses: &BTreeMap<String, bool>,

@@ -21,7 +21,9 @@ const ASYNC: &str = "/peer/state/async/0";
 /// Scales from one host and server to three. Returns the history of the clients, which keep writing.
 pub(super) async fn grow_to_three_servers(cluster: &mut Cluster) -> anyhow::Result<History> {
     cluster.platform.flynn(&["create", "--remote=", "bank"])?;
-    cluster.platform.flynn(&["-a", "bank", "resource", "add", "postgres"])?;
+    cluster
+        .platform
+        .flynn(&["-a", "bank", "resource", "add", "postgres", "--server", "postgres"])?;
     let mut history = History::start(&cluster.platform, "bank")?;
     members::grow_to_three_hosts(cluster).await?;
     cluster.others.iter().try_for_each(|node| history.add_client(node))?;

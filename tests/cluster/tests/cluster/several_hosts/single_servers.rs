@@ -60,8 +60,8 @@ async fn provision(cluster: &Cluster) -> anyhow::Result<[Database; 2]> {
     until_output(cluster, "-a router ps", "single2").await?;
     flynn(cluster, "-a scheduler env set STAND_IN_AFTER=1")?;
     flynn(cluster, "create --remote= shop")?;
-    for engine in ["redis", "mysql"] {
-        flynn(cluster, &format!("-a shop resource add {engine}"))?;
+    for (engine, options) in [("redis", ""), ("mysql", " --server mariadb")] {
+        flynn(cluster, &format!("-a shop resource add {engine}{options}"))?;
         until_output(cluster, &format!("-a shop {engine} status"), "single2").await?;
     }
     flynn(cluster, "-a shop redis redis-cli -- SET k 4711")?;
