@@ -36,6 +36,10 @@ impl Hosts {
         Self { discoverd }
     }
 
+    pub(crate) fn discoverd(&self) -> Option<&Discoverd> {
+        self.discoverd.as_ref()
+    }
+
     /// All hosts that respond, with their capacity. A host that does not report its capacity counts as large:
     /// it refuses jobs for which it has none.
     pub(crate) async fn candidates(&self) -> Result<BTreeMap<HostId, (Host, Candidate)>> {

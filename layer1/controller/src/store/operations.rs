@@ -55,6 +55,8 @@ pub(crate) struct Progress {
     pub(crate) attempts: u32,
     /// Whether a call of the stage may have had an effect that is not recorded.
     pub(crate) is_uncertain: bool,
+    /// The team's server that gets the request for the resource.
+    pub(crate) server: Option<String>,
     /// Whether the operation created the resource.
     pub(crate) has_created: bool,
     /// Whether the operation attached an existing resource.

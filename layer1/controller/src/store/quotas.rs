@@ -1,7 +1,10 @@
-//! Queries of the quotas of teams, and of what teams use. System apps are not counted.
+//! Queries of the quotas of teams, and of what teams use. Of system apps, only its database servers are counted.
 
 use appliance_api::redis::DEFAULT_MEMORY;
-use controller_api::{JobUuid, META_DATABASE_OF, QuotaLimits, QuotaUsage};
+use controller_api::{
+    JobUuid, META_DATABASE, META_DATABASE_OF, META_DATABASE_SERVER, META_DATABASE_VERSION,
+    QuotaLimits, QuotaUsage,
+};
 use kit_ids::AppId;
 use kit_pg::Row;
 
@@ -9,7 +12,7 @@ use super::change::Change;
 use super::{Db, execute, first, one, rows};
 use crate::error::Result;
 
-const LIMITS: &str = "max_apps, max_memory, max_databases";
+const LIMITS: &str = "max_apps, max_memory, max_databases, max_database_disk";
 const NOT_SYSTEM: &str = "apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true'";
 const JOB_IS_ACTIVE: &str = "jobs.state IN ('pending', 'starting', 'up', 'stopping')";
 
@@ -35,11 +38,11 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Option<(String, 
 }
 
 pub(crate) async fn set(change: &Change<'_>, team: &str, limits: &QuotaLimits) -> Result<()> {
-    let query =
-        "UPDATE teams SET max_apps = $2, max_memory = $3, max_databases = $4 WHERE name = $1";
-    let [apps, memory, databases] = [limits.apps, limits.memory, limits.databases]
-        .map(|limit| limit.map(|limit| i64::try_from(limit).unwrap_or(i64::MAX)));
-    execute(change.tx(), query, params! { team, apps, memory, databases }).await
+    let query = "UPDATE teams SET max_apps = $2, max_memory = $3, max_databases = $4, max_database_disk = $5 WHERE name = $1";
+    let [apps, memory, databases, disk] =
+        [limits.apps, limits.memory, limits.databases, limits.database_disk]
+            .map(|limit| limit.map(|limit| i64::try_from(limit).unwrap_or(i64::MAX)));
+    execute(change.tx(), query, params! { team, apps, memory, databases, disk }).await
 }
 
 /// What a team uses, or one app of it.
@@ -47,7 +50,8 @@ pub(crate) async fn set(change: &Change<'_>, team: &str, limits: &QuotaLimits) -
 /// The two formations of a running deployment are replaced by its desired counts, with the limits of whichever
 /// release needs more: it ends with one of the two. A one-off job counts while it is active, and for a minute before
 /// the scheduler has reported it. A detached resource outlives its app, and keeps counting. The servers of a Redis
-/// resource count with the part of their memory limit that is above the default.
+/// resource count with the part of their memory limit that is above the default. Other database servers count for the
+/// team alone: all their replicas, without their providers.
 pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Result<QuotaUsage> {
     let query = format!(
         "WITH owners AS (SELECT id AS app_id, deleted_at IS NULL AS is_live FROM apps \
@@ -68,11 +72,23 @@ pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Resu
              (releases.processes -> counts.key #>> '{{resources,memory,limit}}')::numeric, $3::bigint) - free)) AS memory \
            FROM wanted JOIN counted USING (app_id) JOIN releases ON releases.id = wanted.release_id, jsonb_each_text(wanted.processes) AS counts \
            WHERE releases.processes ? counts.key GROUP BY wanted.app_id, slot, wanted.release_id), \
+         team_servers AS ( \
+           SELECT releases.processes -> kind AS process, \
+             greatest(1, (coalesce(deployments.processes, formations.processes) ->> kind)::numeric) AS replicas \
+           FROM (SELECT id, release_id, meta ->> '{META_DATABASE}' AS kind FROM apps \
+             WHERE $2::text IS NULL AND team = $1 AND deleted_at IS NULL AND NOT {NOT_SYSTEM} \
+               AND meta ? '{META_DATABASE_SERVER}' AND meta ? '{META_DATABASE_VERSION}') AS own \
+           LEFT JOIN deployments ON deployments.app_id = own.id AND deployments.finished_at IS NULL \
+           LEFT JOIN formations ON formations.app_id = own.id AND formations.release_id = own.release_id \
+           JOIN releases ON releases.id = coalesce(deployments.new_release_id, own.release_id)), \
          used AS (SELECT max(memory) AS memory FROM sizes GROUP BY app_id, slot \
+           UNION ALL SELECT replicas * (process #>> '{{resources,memory,limit}}')::numeric FROM team_servers \
            UNION ALL SELECT memory FROM job_reservations JOIN owned USING (app_id) LEFT JOIN jobs ON jobs.uuid = job \
              WHERE coalesce({JOB_IS_ACTIVE}, job_reservations.created_at > now() - interval '1 minute')) \
          SELECT (SELECT count(*) FROM owned) AS apps, \
            (SELECT least(coalesce(sum(memory), 0), {max})::bigint FROM used) AS memory, \
+           (SELECT least(coalesce(sum(replicas * (process #>> '{{volumes,0,size}}')::numeric), 0), {max})::bigint \
+             FROM team_servers) AS database_disk, \
            (SELECT count(*) FROM resources JOIN owners ON owners.app_id = owner_id WHERE deleted_at IS NULL) AS databases",
         max = i64::MAX
     );
@@ -84,6 +100,7 @@ pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Resu
         apps: count("apps")?,
         memory: count("memory")?,
         databases: count("databases")?,
+        database_disk: count("database_disk")?,
     })
 }
 
@@ -110,5 +127,6 @@ fn limits_from_row(row: &Row) -> Result<QuotaLimits> {
         apps: limit("max_apps")?,
         memory: limit("max_memory")?,
         databases: limit("max_databases")?,
+        database_disk: limit("max_database_disk")?,
     })
 }

@@ -18,7 +18,8 @@ const LOCK: i64 = 0x7365_7276_6572;
 /// A resource on a team's server.
 #[derive(Debug)]
 pub(crate) struct Placed {
-    /// The provider's name.
+    pub(crate) id: String,
+    /// The name of its provider.
     pub(crate) provider: String,
     pub(crate) external_id: String,
     pub(crate) server: String,
@@ -105,33 +106,31 @@ pub(crate) async fn attached_apps(db: &impl Db) -> Result<host_api::AttachedApps
     Ok(attached)
 }
 
-/// The servers that have had a resource of this provider removed.
-pub(crate) async fn with_removed(db: &impl Db, provider: &Provider) -> Result<Vec<String>> {
-    let query = "SELECT DISTINCT server FROM resources \
-         WHERE provider_id = $1::text::uuid AND server IS NOT NULL AND deleted_at IS NOT NULL";
-    all(db, query, &[&rows::text_of(provider.id.as_ref())], |row| rows::text(row, "server")).await
+const PLACED: &str = "SELECT resources.id::text AS id, providers.name AS provider, external_id, server \
+     FROM resources JOIN providers ON providers.id = provider_id WHERE server IS NOT NULL";
+
+/// The resources on the servers of teams, or only the one with this ID.
+pub(crate) async fn placed(db: &impl Db, id: Option<&str>) -> Result<Vec<Placed>> {
+    let query = format!(
+        "{PLACED} AND resources.deleted_at IS NULL AND ($1::text IS NULL OR resources.id = $1::text::uuid)"
+    );
+    super::uncached::all(db, &query, params! { id }, placed_from_row).await
 }
 
-const PLACED: &str = "SELECT providers.name AS provider, external_id, server FROM resources \
-     JOIN providers ON providers.id = provider_id WHERE server IS NOT NULL";
-
-/// All resources on the servers of teams.
-pub(crate) async fn placed(db: &impl Db) -> Result<Vec<Placed>> {
-    all(db, &format!("{PLACED} AND resources.deleted_at IS NULL"), &[], placed_from_row).await
-}
-
-/// The resources that were removed within `age`, and not restored.
-pub(crate) async fn recently_removed(db: &impl Db, age: Duration) -> Result<Vec<Placed>> {
+/// The last records of the resources that were removed from the servers of teams within `age`, and not restored.
+pub(crate) async fn removed(db: &impl Db, age: Duration) -> Result<Vec<Placed>> {
     let query = format!(
         "{PLACED} AND resources.deleted_at > now() - make_interval(secs => $1) \
-         AND NOT EXISTS (SELECT 1 FROM resources AS live WHERE live.provider_id = resources.provider_id \
-           AND live.external_id = resources.external_id AND live.deleted_at IS NULL)"
+         AND NOT EXISTS (SELECT 1 FROM resources AS later WHERE later.provider_id = resources.provider_id \
+           AND later.external_id = resources.external_id \
+           AND (later.deleted_at IS NULL OR later.deleted_at > resources.deleted_at))"
     );
     all(db, &query, &[&age.as_secs_f64()], placed_from_row).await
 }
 
 fn placed_from_row(row: &kit_pg::Row) -> Result<Placed> {
     Ok(Placed {
+        id: rows::text(row, "id")?,
         provider: rows::text(row, "provider")?,
         external_id: rows::text(row, "external_id")?,
         server: rows::text(row, "server")?,
@@ -139,13 +138,13 @@ fn placed_from_row(row: &kit_pg::Row) -> Result<Placed> {
 }
 
 /// Records that a server was chosen for a new database.
-pub(crate) async fn touch(change: &Change<'_>, server: &AppId) -> Result<()> {
+pub(crate) async fn touch(db: &impl Db, server: &AppId) -> Result<()> {
     let query = "UPDATE apps SET updated_at = now() WHERE id = $1::text::uuid";
-    execute(change.tx(), query, &[&server.as_str()]).await
+    execute(db, query, &[&server.as_str()]).await
 }
 
-/// Whether a database may be on its way to a server: it was chosen within `recent`, or an operation of its provider, a
-/// restore or a provisioning request that has started before that is unfinished.
+/// Whether a database may be on its way to a server: it was chosen within `recent`, or an operation of its provider or a
+/// restore that started before it was last chosen is unfinished.
 pub(crate) async fn is_awaited(db: &impl Db, server: &AppId, recent: Duration) -> Result<bool> {
     let query = format!(
         "SELECT 1 FROM apps WHERE id = $1::text::uuid AND (updated_at > now() - make_interval(secs => $2) \

@@ -27,11 +27,12 @@ pub(crate) async fn insert(change: &Change<'_>, name: &str) -> Result<Option<Tim
     first(change.tx(), query, &[&name], |row| rows::time(row, "created_at")).await
 }
 
-/// Counts the team's apps. No app is added to it until the change ends.
+/// Counts the team's apps, without its database servers. No app is added to it until the change ends.
 pub(crate) async fn lock_and_count_apps(change: &Change<'_>, name: &str) -> Result<i64> {
     execute(change.tx(), "SELECT 1 FROM teams WHERE name = $1 FOR UPDATE", &[&name]).await?;
-    let query = "SELECT count(*) FROM apps WHERE team = $1 AND deleted_at IS NULL";
-    scalar(change.tx(), query, &[&name]).await
+    let query = "SELECT count(*) FROM apps WHERE team = $1 AND deleted_at IS NULL \
+         AND NOT (meta ? $2::text AND meta @> '{\"flynn-system-app\": \"true\"}')";
+    scalar(change.tx(), query, &[&name, &controller_api::META_DATABASE_SERVER]).await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, name: &str) -> Result<()> {

@@ -97,6 +97,15 @@ pub(crate) async fn upsert(change: &Change<'_>, volume: Volume, id: &VolumeId) -
     Ok(Volume { created_at, updated_at: rows::maybe_time(&row, "updated_at")?, ..volume })
 }
 
+/// The volumes with the data of a database server.
+pub(crate) async fn of_server(db: &impl Db, app: &AppId) -> Result<Vec<Volume>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM volumes WHERE app_id = $1::text::uuid \
+         AND type = 'data' AND state = 'created' AND NOT delete_on_stop AND decommissioned_at IS NULL"
+    );
+    all(db, &query, &[&app.as_str()], from_row).await
+}
+
 /// `updated_at` is not changed, because the next job gets the volume that was used last.
 pub(crate) async fn grow(change: &Change<'_>, id: &VolumeId, size: i64) -> Result<()> {
     let query = "UPDATE volumes SET size = greatest(size, $2) WHERE id = $1::text::uuid";

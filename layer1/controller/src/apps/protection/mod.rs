@@ -10,8 +10,9 @@ pub(crate) mod scaling;
 use std::collections::BTreeMap;
 
 use controller_api::{
-    App, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED, META_PROVIDER, META_SYSTEM_APP,
-    META_SYSTEM_CONFINED, META_SYSTEM_CRITICAL, Strategy,
+    App, META_DATABASE, META_DATABASE_OF, META_DATABASE_PROVIDER, META_DATABASE_REMOVED,
+    META_DATABASE_SERVER, META_DATABASE_TEMPLATE, META_DATABASE_VERSION, META_PROVIDER,
+    META_SYSTEM_APP, META_SYSTEM_CONFINED, META_SYSTEM_CRITICAL, Strategy,
 };
 
 use crate::apps::resources::engines::API_PROCESS;
@@ -38,14 +39,15 @@ fn required_types(app: &App) -> Option<Vec<&str>> {
     if !app.is_system() || is_removed_resource(app) {
         return None;
     }
-    // An operator may turn the dashboard off.
-    if app.is_confined() {
+    // An operator may turn the dashboard off, and a template has no jobs.
+    if app.is_confined() || app.is_server_template() {
         return Some(Vec::new());
     }
     if let Some((_, types)) = COMPONENTS.iter().find(|(name, _)| *name == app.name) {
         return Some(types.to_vec());
     }
-    let api = app.meta.contains_key(META_PROVIDER).then_some(API_PROCESS);
+    let has_provider = app.meta.contains_key(META_PROVIDER) || app.database_version().is_some();
+    let api = has_provider.then_some(API_PROCESS);
     let types: Vec<_> = api.into_iter().chain(app.database_process()).collect();
     (!types.is_empty()).then_some(types)
 }
@@ -67,6 +69,10 @@ pub(crate) fn check_app_deletion(app: &App) -> Result<()> {
     }
     let name = &app.name;
     Err(Error::invalid(match required_types(app) {
+        Some(_) if app.is_team_server() && app.database_version().is_some() => format!(
+            "cannot delete {name}: it is part of the platform and holds a team's databases. Once it has none, run \
+             `flynn resource remove-server {name}`"
+        ),
         Some(_) if app.meta.contains_key(META_DATABASE_OF) => format!(
             "cannot delete {name}: it is part of the platform and holds the data of a resource. To remove \
              that, run `flynn -a APP resource remove`"
@@ -99,6 +105,10 @@ pub(crate) fn check_app_update(
         META_PROVIDER,
         META_DATABASE,
         META_DATABASE_OF,
+        META_DATABASE_PROVIDER,
+        META_DATABASE_SERVER,
+        META_DATABASE_TEMPLATE,
+        META_DATABASE_VERSION,
     ] {
         let Some(value) = app.meta.get(key).filter(|value| *value != "false") else { continue };
         if meta.is_some_and(|meta| meta.get(key) != Some(value)) {

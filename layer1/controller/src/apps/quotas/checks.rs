@@ -27,6 +27,7 @@ enum Kind {
     Apps,
     Memory,
     Databases,
+    DatabaseDisk,
 }
 
 impl Kind {
@@ -35,6 +36,7 @@ impl Kind {
             Self::Apps => limits.apps,
             Self::Memory => limits.memory,
             Self::Databases => limits.databases,
+            Self::DatabaseDisk => limits.database_disk,
         }
     }
 
@@ -43,6 +45,7 @@ impl Kind {
             Self::Apps => usage.apps,
             Self::Memory => usage.memory,
             Self::Databases => usage.databases,
+            Self::DatabaseDisk => usage.database_disk,
         }
     }
 
@@ -53,9 +56,10 @@ impl Kind {
             Self::Apps => ("app", "Delete an app"),
             Self::Memory => ("memory", "Scale down or lower memory limits"),
             Self::Databases => ("database", "Remove a database"),
+            Self::DatabaseDisk => ("database disk", "Choose a smaller disk"),
         };
         let [needed, limit] = [needed, limit].map(|amount| match self {
-            Self::Memory => Bytes(amount).to_string(),
+            Self::Memory | Self::DatabaseDisk => Bytes(amount).to_string(),
             Self::Apps | Self::Databases => amount.to_string(),
         });
         let text = format!(
@@ -115,6 +119,26 @@ pub(crate) async fn check_planned(
         .filter(|(_, added)| *added > 0)
         .map(|(kind, added)| kind.require(&team, &limits, kind.used(&usage).saturating_add(added)));
     Ok(checked.filter_map(Result::err).collect())
+}
+
+/// Fails unless the team's database servers may use this much more memory and disk. It runs before its change, under the
+/// lock of all servers.
+pub(crate) async fn check_servers(
+    change: &Change<'_>,
+    team: &str,
+    (memory, disk): (u64, u64),
+) -> Result<()> {
+    let limits = quotas::limits(change.tx(), team).await?;
+    if limits.memory.is_none() && limits.database_disk.is_none() {
+        return Ok(());
+    }
+    let limits = quotas::lock(change.tx(), team).await?;
+    let usage = quotas::usage(change.tx(), team, None).await?;
+    let added = [(Kind::Memory, memory), (Kind::DatabaseDisk, disk)];
+    added.into_iter().filter(|(_, added)| *added > 0).try_for_each(|(kind, added)| {
+        let checked = kind.require(team, &limits, kind.used(&usage).saturating_add(added));
+        checked.map_err(|error| error.within("the database server does not fit"))
+    })
 }
 
 pub(crate) async fn check_new_database(change: &Change<'_>, owner: &AppId) -> Result<()> {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 pub(crate) use self::checks::{
     cancel_job, check_memory, check_moved_app, check_new_app, check_new_database,
-    check_next_database, check_planned, free_memory, memory_of, reserve_job,
+    check_next_database, check_planned, check_servers, free_memory, memory_of, reserve_job,
 };
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -27,6 +27,7 @@ pub(crate) struct NewLimits {
     apps: Option<u64>,
     memory: Option<u64>,
     databases: Option<u64>,
+    database_disk: Option<u64>,
 }
 
 /// `GET /teams/T/quota`
@@ -43,14 +44,19 @@ pub(crate) async fn get(
 pub(crate) async fn put(
     controller: Controller,
     Path(team): Path<String>,
-    JsonBody(NewLimits { apps, memory, databases }): JsonBody<NewLimits>,
+    JsonBody(NewLimits { apps, memory, databases, database_disk }): JsonBody<NewLimits>,
 ) -> Result<Json<TeamQuota>> {
-    for (field, limit) in [("apps", apps), ("memory", memory), ("databases", databases)] {
+    for (field, limit) in [
+        ("apps", apps),
+        ("memory", memory),
+        ("databases", databases),
+        ("database_disk", database_disk),
+    ] {
         if limit.is_some_and(|limit| i64::try_from(limit).is_err()) {
             return Err(Error::field(field, format!("must be at most {}", i64::MAX)));
         }
     }
-    let limits = QuotaLimits { apps, memory, databases };
+    let limits = QuotaLimits { apps, memory, databases, database_disk };
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let quota = find(change.tx(), team).await?;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use axum::extract::Path;
 use controller_api::{
-    App, Architecture, Artifact, META_PROVIDER, ProcessCounts, Provider, ProviderStatus, Role,
-    ScaleRequest,
+    App, Architecture, Artifact, META_PROVIDER, ProcessCounts, Provider, ProviderDescription,
+    ProviderStatus, Role, ScaleRequest,
 };
 use kit_http::{ApiError, ClientError, ErrorCode, Json};
 use kit_pg::GenericClient;
@@ -29,7 +29,7 @@ pub(crate) const API_PROCESS: &str = "web";
 /// The provider whose server exists only for amd64.
 const AMD64_ONLY: &str = "mongodb";
 /// With fewer hosts, a database has one server.
-const REPLICATED: u32 = 3;
+pub(super) const REPLICATED: u32 = 3;
 /// How long jobs may take to start. Their host may have to fetch the image.
 const START_TIMEOUT: Duration = Duration::from_secs(240);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -55,7 +55,10 @@ pub(crate) async fn post_start(
         let error = ApiError::forbidden("starting an engine requires the role admin on an app");
         return Err(error.with_detail(serde_json::json!({ "role": Role::Admin })).into());
     }
-    start(&controller, &provider).await?;
+    // A team's server starts with its first database. Only a restore needs the shared one then.
+    if caller.is_cluster_admin() || !has_templates(&controller, &provider).await? {
+        start(&controller, &provider).await?;
+    }
     status(&controller, &provider).await.map(Json)
 }
 
@@ -78,7 +81,9 @@ pub(crate) async fn unavailable(
     if provider.name != AMD64_ONLY {
         return Ok(None);
     }
-    let Some(release) = find_app(db, provider).await?.and_then(|app| app.release) else {
+    // The provider of a team's server has another URL.
+    let provider = store::providers::find(db, AMD64_ONLY).await?;
+    let Some(release) = find_app(db, &provider).await?.and_then(|app| app.release) else {
         return Ok(None);
     };
     let images = store::artifacts::of_release(db, release.as_str()).await?;
@@ -105,11 +110,19 @@ pub(crate) async fn is_in_use(controller: &impl Backends, provider: &Provider) -
     }
 }
 
+/// Whether the provider's new databases are created on the servers of teams.
+pub(super) async fn has_templates(controller: &impl Backends, provider: &Provider) -> Result<bool> {
+    let client = controller.client().await?;
+    Ok(!store::team_servers::templates(&client, &provider.name).await?.is_empty())
+}
+
 async fn status(controller: &impl Backends, provider: &Provider) -> Result<ProviderStatus> {
-    let started = is_in_use(controller, provider).await?;
-    let description = match started {
-        true => provisioning::client(controller, provider).await?.describe().await,
-        false => Ok(None),
+    let has_templates = has_templates(controller, provider).await?;
+    let started = has_templates || is_in_use(controller, provider).await?;
+    let description = match (has_templates, started) {
+        (true, _) => Ok(ProviderDescription::builtin(&provider.name)),
+        (false, true) => provisioning::client(controller, provider).await?.describe().await,
+        (false, false) => Ok(None),
     };
     let description = description.map_err(|error| forwarded(provider, &error))?;
     let unavailable = unavailable(&controller.client().await?, provider).await?;
@@ -126,25 +139,35 @@ async fn status(controller: &impl Backends, provider: &Provider) -> Result<Provi
 pub(crate) async fn start(controller: &impl Backends, provider: &Provider) -> Result<Option<u32>> {
     let Some(app) = app_of(controller, provider).await? else { return Ok(None) };
     require_available(&controller.client().await?, provider).await?;
-    let (client, servers) =
-        (provisioning::client(controller, provider).await?, server_count(controller).await?);
-    if !is_started(controller, &app).await? {
-        scale_up(controller, &app, API_PROCESS, 1).await?;
-        wait(&app, || client.describe()).await?;
-        client.prepare().await.map_err(|error| forwarded(provider, &error))?;
-        if let Some(process) = app.database_process() {
-            scale_up(controller, &app, process, servers).await?;
-        }
-    }
-    wait(&app, || client.ready()).await?;
+    let servers = server_count(controller).await?;
+    start_app(controller, &app, provider, servers).await?;
     Ok(Some(servers))
 }
 
-async fn server_count(controller: &impl Backends) -> Result<u32> {
+/// Starts the app that serves `provider`, unless it has jobs, and waits until it is ready.
+pub(super) async fn start_app(
+    controller: &impl Backends,
+    app: &App,
+    provider: &Provider,
+    servers: u32,
+) -> Result<()> {
+    let client = provisioning::client(controller, provider).await?;
+    if !is_started(controller, app).await? {
+        scale_up(controller, app, API_PROCESS, 1).await?;
+        wait(app, || client.describe()).await?;
+        client.prepare().await.map_err(|error| forwarded(provider, &error))?;
+        if let Some(process) = app.database_process() {
+            scale_up(controller, app, process, servers).await?;
+        }
+    }
+    wait(app, || client.ready()).await
+}
+
+pub(super) async fn server_count(controller: &impl Backends) -> Result<u32> {
     Ok(if controller.hosts().count().await? >= REPLICATED as usize { REPLICATED } else { 1 })
 }
 
-async fn is_started(controller: &impl Backends, app: &App) -> Result<bool> {
+pub(super) async fn is_started(controller: &impl Backends, app: &App) -> Result<bool> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let (app, counts) = lock_counts(&change, app).await?;
@@ -182,7 +205,11 @@ async fn scale_up(controller: &impl Backends, app: &App, process: &str, count: u
     let id = store::apps::id(&app)?;
     scaling::add_in(&mut change, &id, &release, request, Kind::Scale, ScaleOrigin::User).await?;
     tracing::info!(app = %app.name, process, count, "starting a database engine");
-    Ok(change.commit().await?)
+    // The audit entry of a request belongs to the change that stores its resource.
+    match app.is_team_server() {
+        true => Ok(store::audit_draft::scope(None, change.commit()).await?),
+        false => Ok(change.commit().await?),
+    }
 }
 
 async fn wait<T, F>(app: &App, attempt: impl Fn() -> F) -> Result<()>
@@ -195,7 +222,7 @@ where
         if Instant::now() >= deadline {
             let (name, reason) = (&app.name, provisioning::reason(&error));
             let text = format!(
-                "{name} is not ready after {} s: {reason}. Check `flynn -a {name} ps` and `flynn -a {name} log`",
+                "{name} is not ready after {} s: {reason}. A cluster admin can check `flynn -a {name} ps` and `flynn -a {name} log`",
                 START_TIMEOUT.as_secs()
             );
             return Err(ApiError::new(ErrorCode::Unknown, text).into());

@@ -11,11 +11,13 @@ pub(crate) mod provisioning;
 pub(crate) mod redis;
 pub(crate) mod requests;
 pub(crate) mod rights;
+pub(crate) mod servers;
 pub(crate) mod tunnel;
 
 use axum::extract::Path;
 use controller_api::{
     App, EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage, Role,
+    ServerOptions,
 };
 use kit_http::{ClientError, ErrorCode, Json, Query};
 use kit_ids::{AppId, ProviderId, ResourceId};
@@ -27,6 +29,7 @@ use tokio::sync::oneshot;
 use crate::apps::resources::provisioning::{Data, forwarded};
 use crate::apps::resources::requests::ProvisionRequest;
 use crate::apps::resources::rights::Need;
+use crate::apps::resources::servers::Placement;
 use crate::apps::{databases, protection};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
@@ -111,22 +114,43 @@ pub(crate) async fn provision(
     if let Some(removed) = config.get("restore") {
         audit::note("restore", removed);
     }
+    let owner = apps.first().cloned();
     let apps: Vec<_> = apps.into_iter().filter_map(|app| app.id).collect();
     if let Some(owner) = apps.first() {
         crate::apps::quotas::check_next_database(&client, owner).await?;
     }
     // Providers may take minutes, and connections are few.
     drop(client);
-    if let (Some(servers), Value::Object(config)) =
-        (engines::start(&controller, &provider).await?, &mut config)
-    {
-        config.entry("servers").or_insert(servers.into());
-    }
-    let request = ProvisionRequest::record(&controller.client().await?, provider, config).await?;
+    let placement = Box::pin(prepare(&controller, &provider, owner.as_ref(), &mut config)).await?;
+    let request =
+        ProvisionRequest::record(&controller.client().await?, provider, placement, config).await?;
     let (reply, response) = oneshot::channel();
     let work = request.run(controller.clone(), apps, reply);
     controller.tasks().spawn("provision", store::audit_draft::in_request(work));
     response.await.map_err(|_| state::shutting_down())?.map(Json)
+}
+
+/// Chooses and starts the server of a new or restored resource, and completes the request to its provider.
+async fn prepare(
+    controller: &Controller,
+    provider: &Provider,
+    owner: Option<&App>,
+    config: &mut Value,
+) -> Result<Placement> {
+    // Only cluster admins may set this key. An operator's provider may give it another meaning.
+    let server = config["server"].as_str().map(str::to_owned);
+    let options = ServerOptions { server, ..ServerOptions::default() };
+    let placement = match (config["restore"].as_str(), owner) {
+        (Some(removed), _) => servers::select_former(controller, provider, removed).await?,
+        (None, Some(owner)) => {
+            let key = ResourceId::random();
+            servers::select(controller, provider, owner, &options, key.as_str()).await?
+        }
+        (None, None) => Placement::Shared,
+    };
+    let count = servers::start(controller, provider, &placement).await?;
+    servers::configure(config, (provider, &placement), owner, &options, count);
+    Ok(placement)
 }
 
 /// `GET /providers/P/removed-resources`
@@ -136,9 +160,6 @@ pub(crate) async fn list_removed(
     Path(provider): Path<String>,
 ) -> Result<Json<Vec<RemovedResource>>> {
     let provider = store::providers::find(&controller.client().await?, &provider).await?;
-    if !engines::is_in_use(&controller, &provider).await? {
-        return Ok(Json(Vec::new()));
-    }
     let mut removed = provisioning::removed(&controller, &provider).await?;
     let provider = provider_id(&provider)?;
     let client = controller.client().await?;
@@ -227,10 +248,12 @@ async fn replace_credentials(
     id: String,
     resource: Resource,
 ) -> Result<Resource> {
+    let placement =
+        servers::locate(&controller.client().await?, &provider, &resource.external_id).await?;
     let rotated =
         provisioning::client(&controller, &provider).await?.rotate(&resource.provisioned()).await;
     let env = match rotated {
-        Ok(rotated) if rotated.id == resource.external_id => rotated.env,
+        Ok(rotated) if rotated.id == resource.external_id => placement.adopt(rotated)?.env,
         Err(error) if !is_unsupported(&error) => {
             let mut error = forwarded(&provider, &error);
             if error.code == ErrorCode::Unknown {
@@ -260,6 +283,7 @@ async fn find(db: &impl GenericClient, caller: &Caller, id: &str, need: Need) ->
     Ok(owned)
 }
 
+/// A resource, and the provider that has it, which may be that of a team's server.
 async fn find_of_provider(
     controller: &Controller,
     caller: &Caller,
@@ -270,14 +294,14 @@ async fn find_of_provider(
     let client = controller.client().await?;
     let provider = store::providers::find(&client, provider).await?;
     let owned = find(&client, caller, id, need).await?;
-    if owned.resource.provider == provider.id {
-        Ok((provider, owned))
-    } else {
-        Err(Error::NotFound)
+    if owned.resource.provider != provider.id {
+        return Err(Error::NotFound);
     }
+    let placement = servers::locate(&client, &provider, &owned.resource.external_id).await?;
+    Ok((placement.provider(&provider).clone(), owned))
 }
 
-/// A resource that is attached to the app. Those of other apps are not found.
+/// A resource that is attached to the app, and the provider that has it. Those of other apps are not found.
 async fn find_of_app(
     controller: &Controller,
     caller: &Caller,
@@ -292,7 +316,9 @@ async fn find_of_app(
         return Err(Error::NotFound);
     }
     let provider = resource.provider.as_ref().map_or("", |id| id.as_str());
-    Ok((app, store::providers::find(&client, provider).await?, resource))
+    let provider = store::providers::find(&client, provider).await?;
+    let placement = servers::locate(&client, &provider, &resource.external_id).await?;
+    Ok((app, placement.provider(&provider).clone(), resource))
 }
 
 /// `PUT /providers/P/resources/:id`: stores a resource that was created elsewhere.

@@ -66,6 +66,7 @@ pub(crate) async fn queue(
     audit::note("restore", &request.removed);
     audit::note("database", &request.database);
     audit::note("at", request.at);
+    audit::note("options", Some(&request.options).filter(|it| !it.is_default()));
     audit::note("update_apps", Some(&request.update_apps).filter(|it| !it.is_empty()));
     audit::note("update_teams", Some(&request.update_teams).filter(|it| !it.is_empty()));
     // The search for copies reads every app's release, so it must not hold the lock.
@@ -176,7 +177,8 @@ pub(crate) async fn find_provider(db: &impl GenericClient, name: &str) -> Result
 /// Refuses missing fields and those of other kinds, and normalizes the name.
 fn check_fields(request: &mut OperationRequest) -> Result<()> {
     let kind = request.kind;
-    let fields: [(&str, bool, &[OperationKind], bool); 8] = [
+    let fields: [(&str, bool, &[OperationKind], bool); 9] = [
+        ("options", !request.options.is_default(), &[Add], false),
         ("resource", request.resource.is_some(), &[Attach, Detach, Remove, Rotate, Fork], true),
         ("removed", request.removed.is_some(), &[Restore], true),
         ("database", request.database.is_some(), &[Recover], true),
@@ -244,6 +246,7 @@ pub(crate) async fn check(
             app.name
         )));
     }
+    super::servers::check_options(db, caller, provider, app, &request.options).await?;
     if let Some(removed) = &request.removed {
         let (provider, apps) = (provider_id(provider)?, std::slice::from_ref(app));
         rights::check_provision(db, caller, &provider, apps, &json!({"restore": removed})).await?;

@@ -8,6 +8,7 @@ use http::{HeaderName, Method, StatusCode};
 use kit_http::{ApiError, Client, ClientError, ErrorCode, Request, encode_component};
 use serde_json::Value;
 
+use super::{engines, servers};
 use crate::apps::hold;
 use crate::error::Result;
 use crate::state::Backends;
@@ -89,10 +90,11 @@ pub(crate) async fn deprovision(
     external_id: &str,
     data: Data,
 ) -> Result<()> {
-    let unavailable = super::engines::unavailable(&controller.client().await?, provider).await?;
+    let unavailable = engines::unavailable(&controller.client().await?, provider).await?;
     if unavailable.is_some() {
         return Ok(());
     }
+    let provider = &servers::provider_of(controller, provider, external_id).await?;
     let http = http(controller, provider).await?;
     Ok(remove(http, provider, external_id, data).await.map_err(|error| failed(&error))?)
 }
@@ -110,8 +112,20 @@ pub(crate) async fn remove(
     call(http, provider, Ok(Request::new(Method::DELETE, &url))).await.map(drop)
 }
 
-/// The removed resources that a provider still keeps; none if it does not support the request.
+/// The removed resources that a provider and the servers of teams still keep. It starts no engine.
 pub(crate) async fn removed(
+    controller: &impl Backends,
+    provider: &Provider,
+) -> Result<Vec<RemovedResource>> {
+    let shared = match engines::is_in_use(controller, provider).await? {
+        true => removed_by(controller, provider).await?,
+        false => Vec::new(),
+    };
+    servers::removed::merge(controller, provider, shared).await
+}
+
+/// What the provider at this URL keeps; nothing if it does not support the request.
+pub(crate) async fn removed_by(
     controller: &impl Backends,
     provider: &Provider,
 ) -> Result<Vec<RemovedResource>> {
@@ -137,6 +151,15 @@ pub(crate) async fn client(
     provider: &Provider,
 ) -> Result<ProviderClient> {
     Ok(ProviderClient::new(http(controller, provider).await?.clone(), &provider.url))
+}
+
+/// The client of the provider that has this resource.
+pub(crate) async fn client_of(
+    controller: &impl Backends,
+    provider: &Provider,
+    external_id: &str,
+) -> Result<ProviderClient> {
+    client(controller, &servers::provider_of(controller, provider, external_id).await?).await
 }
 
 /// The client for all calls to a provider. A held cluster has none for a provider outside it.

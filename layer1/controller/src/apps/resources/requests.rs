@@ -13,8 +13,9 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 
 use crate::apps::resources::provisioning::{self, Data, Outcome};
+use crate::apps::resources::servers::{self, Placement};
 use crate::error::{Result, optional};
-use crate::state::Controller;
+use crate::state::{Backends, Controller};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::provision_requests::Abandoned;
@@ -31,7 +32,9 @@ pub(crate) const SCRATCH: &str = "flynn_backup_drill";
 #[derive(Debug)]
 pub(crate) struct ProvisionRequest {
     id: String,
+    /// It has the URL that `placement` gives it.
     provider: Provider,
+    placement: Placement,
     config: Value,
 }
 
@@ -39,10 +42,15 @@ impl ProvisionRequest {
     pub(crate) async fn record(
         db: &impl GenericClient,
         provider: Provider,
+        placement: Placement,
         config: Value,
     ) -> Result<Self> {
         let id = store::provision_requests::insert(db, &provider, &config).await?;
-        Ok(Self { id, provider, config })
+        Ok(Self::new(id, &provider, placement, config))
+    }
+
+    fn new(id: String, registered: &Provider, placement: Placement, config: Value) -> Self {
+        Self { id, provider: placement.provider(registered).clone(), placement, config }
     }
 
     /// Calls the provider to create the resource for `apps` and sends it to `reply`. The resource is removed if
@@ -82,6 +90,7 @@ impl ProvisionRequest {
     ) -> Result<Resource> {
         let external_id = created.id.clone();
         let stored = async {
+            let created = self.placement.adopt(created)?;
             let mut client = controller.client().await?;
             let mut change = Change::begin(&mut client).await?;
             let provider = self.provider.id.clone();
@@ -98,8 +107,9 @@ impl ProvisionRequest {
             Ok(resource)
         };
         let stored: Result<Resource> = stored.await;
-        if stored.is_err() {
-            self.undo(controller, &external_id).await;
+        match &stored {
+            Ok(resource) => publish(controller, resource).await,
+            Err(_) => self.undo(controller, &external_id).await,
         }
         stored
     }
@@ -167,6 +177,13 @@ pub(crate) async fn insert(
     Ok(resource)
 }
 
+/// Publishes the host name of a resource that was just stored. After a failure, the controller repairs it soon.
+pub(crate) async fn publish(controller: &impl Backends, resource: &Resource) {
+    if let Err(error) = servers::publish(controller, resource).await {
+        tracing::warn!(resource = ?resource.id, error = error.message(), "cannot publish a host name");
+    }
+}
+
 /// Removes the resources of requests whose task stopped before the provider responded.
 pub(crate) async fn settle(controller: &Controller) -> Result<()> {
     let client = controller.client().await?;
@@ -177,8 +194,11 @@ pub(crate) async fn settle(controller: &Controller) -> Result<()> {
     let mut abandoned = Vec::new();
     for claimed in store::provision_requests::claim(&client, ABANDONED, GIVEN_UP).await? {
         let Abandoned { id, provider, config, is_old } = claimed;
-        match optional(store::providers::find(&client, &provider).await)? {
-            Some(provider) => abandoned.push((ProvisionRequest { id, provider, config }, is_old)),
+        let provider = optional(store::providers::find(&client, &provider).await)?;
+        match provider.zip(servers::of_request(&client, &config).await?) {
+            Some((provider, placement)) => {
+                abandoned.push((ProvisionRequest::new(id, &provider, placement, config), is_old));
+            }
             None => store::provision_requests::delete(&client, &id).await?,
         }
     }

@@ -15,6 +15,7 @@ use crate::apps::jobs::host_call::from_host;
 use crate::error::{Error, Result, optional};
 use crate::request::JsonBody;
 use crate::state::Controller;
+use crate::state::hosts::Hosts;
 use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::volumes::Name;
@@ -73,7 +74,7 @@ pub(crate) async fn resize(
     owner.finish("volume resize", work).await.map(Json)
 }
 
-async fn grow(
+pub(crate) async fn grow(
     controller: &Controller,
     volume: Volume,
     size: i64,
@@ -126,7 +127,8 @@ pub(crate) async fn check_capacity(
     let Some((name, volume)) = requested.into_iter().max_by_key(|(_, volume)| volume.size) else {
         return Ok(());
     };
-    match largest_space(controller).await.filter(|available| volume.size > *available) {
+    let largest = free_spaces(controller.hosts()).await.and_then(|all| all.into_iter().max());
+    match largest.filter(|available| volume.size > *available) {
         Some(available) => Err(Error::invalid(format!(
             "cannot create {name}:{} with {}: no host has more than {} available",
             volume.path,
@@ -137,14 +139,14 @@ pub(crate) async fn check_capacity(
     }
 }
 
-/// The largest volume that a host can create; `None` if a host does not say.
-async fn largest_space(controller: &Controller) -> Option<i64> {
-    let hosts = controller.hosts().candidates().await.ok()?.into_values();
+/// The largest volume that each host can create; `None` if a host does not say.
+pub(crate) async fn free_spaces(hosts: &Hosts) -> Option<Vec<i64>> {
+    let hosts = hosts.candidates().await.ok()?.into_values();
     let spaces = join_all(hosts.map(|(host, _)| async move {
         let disk =
             tokio::time::timeout(HEALTH_TIMEOUT, host.client.health()).await.ok()?.ok()?.disk;
         let available = disk.free.saturating_sub(host_api::VOLUME_KEPT_FREE);
         i64::try_from(available).ok().filter(|_| disk.total > 0)
     }));
-    spaces.await.into_iter().try_fold(0, |largest, space| Some(space?.max(largest)))
+    spaces.await.into_iter().collect()
 }

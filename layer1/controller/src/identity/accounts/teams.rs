@@ -95,6 +95,7 @@ pub(crate) async fn delete(
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
     let scope = scope::team(change.tx(), &caller, &name, Role::Admin).await?;
+    store::team_servers::lock(&change).await?;
     let apps = store::teams::lock_and_count_apps(&change, &name).await?;
     let members = store::grants::of_scope(change.tx(), &scope).await?.len();
     if apps > 0 || members > 0 {
@@ -113,6 +114,20 @@ pub(crate) async fn delete(
             "team {name:?} still has shared variables: remove them with `flynn env shared unset`"
         );
         return Err(ApiError::conflict(text).into());
+    }
+    // The controller deletes marked servers within seconds, with the removed databases that they keep.
+    for server in store::team_servers::list(change.tx()).await? {
+        if server.team_name() != name {
+            continue;
+        }
+        if !store::team_servers::resources(change.tx(), &server.name).await?.is_empty() {
+            let text = format!(
+                "team {name:?} still has databases on its server {}: remove them, or move them to the teams of their apps",
+                server.name
+            );
+            return Err(ApiError::conflict(text).into());
+        }
+        store::team_servers::mark_removed(&change, &store::apps::id(&server)?).await?;
     }
     store::teams::delete(&change, &name).await?;
     change.commit().await?;

@@ -3,14 +3,45 @@
 use controller_api as api;
 use controller_api::Role::{Admin, Viewer};
 
-use super::row::{Row, get, post};
+use super::row::{Row, delete, get, patch, post};
 use crate::apps::databases::{self, backups};
+use crate::apps::resources::servers::endpoints;
 use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 use crate::request::Decoding;
 use crate::server::admission::Work;
 
 pub(super) fn rows() -> Vec<Row> {
     vec![
+        get("/database-servers", Authenticated, endpoints::list, "List the servers of teams")
+            .filtered()
+            .returns::<Vec<api::TeamServer>>(),
+        get("/database-servers/{name}", Authenticated, endpoints::get, "Get a team's server")
+            .checks(Viewer, "the team, or an app with a database on the server")
+            .returns::<api::TeamServer>(),
+        patch(
+            "/database-servers/{name}",
+            Authenticated,
+            endpoints::change,
+            "Resize a team's server",
+        )
+        .checks(Admin, "the team")
+        .takes::<api::TeamServerChange>()
+        .returns::<api::TeamServer>(),
+        delete(
+            "/database-servers/{name}",
+            Authenticated,
+            endpoints::delete,
+            "Delete a team's server",
+        )
+        .note("It must have no resources. The removed databases that it keeps are destroyed.")
+        .checks(Admin, "the team"),
+        post(
+            "/database-servers/{name}/start",
+            ClusterAdmin,
+            endpoints::start,
+            "Start a team's server",
+        )
+        .returns::<api::TeamServer>(),
         get("/databases/{service}", ClusterAdmin, databases::get, "Describe the servers")
             .returns::<api::DatabaseCluster>(),
         post("/databases/{service}/failover", ClusterAdmin, databases::fail_over, "Fail over")

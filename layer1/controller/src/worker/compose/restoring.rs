@@ -7,7 +7,7 @@ use controller_api::{
 use kit_pg::GenericClient;
 
 use super::{Next, Run};
-use crate::apps::resources::{engines, operations, provisioning};
+use crate::apps::resources::{operations, provisioning};
 use crate::error::{Error, Result, optional};
 use crate::integrations::compose::project::{Member, Members};
 use crate::integrations::compose::{databases, definition};
@@ -49,11 +49,8 @@ impl Run<'_> {
             let provider = provider(&client, &database.resource).await?;
             drop(client);
             let external_id = database.resource.external_id;
-            let is_kept = engines::is_in_use(self.worker, &provider).await?
-                && provisioning::removed(self.worker, &provider)
-                    .await?
-                    .iter()
-                    .any(|it| it.id == external_id);
+            let kept = provisioning::removed(self.worker, &provider).await?;
+            let is_kept = kept.iter().any(|it| it.id == external_id);
             return Ok(Some(Removed { service, provider, external_id, is_kept }));
         }
         Ok(None)

@@ -1,7 +1,9 @@
 //! The stages in which a provider creates, removes or rotates a resource.
 
 use controller_api::resource_variables as variables;
-use controller_api::{App, EventType, OperationKind, Provider, Resource};
+use controller_api::{
+    App, EventType, OperationKind, Provider, ProviderDescription, Resource, ServerOptions,
+};
 use http::StatusCode;
 use kit_http::ClientError;
 use serde_json::{Value, json};
@@ -9,6 +11,7 @@ use serde_json::{Value, json};
 use super::call::{CallError, Effect};
 use super::{Failure, Next, Run, Step};
 use crate::apps::resources::provisioning::{self, Data, ProviderError};
+use crate::apps::resources::servers::{self, Placement};
 use crate::apps::resources::{engines, operations, requests};
 use crate::apps::{quotas, releases};
 use crate::error::{Error, Result, optional};
@@ -23,6 +26,7 @@ impl Run<'_> {
         let is_repeated = self.operation.progress.is_uncertain;
         if !is_repeated {
             if self.operation.report.kind == OperationKind::Add
+                && self.operation.request.options.is_default()
                 && self.reuse(&app, &provider).await?
             {
                 return Ok(super::Flow::Continue);
@@ -30,21 +34,19 @@ impl Run<'_> {
             quotas::check_next_database(&self.worker.client().await?, &self.operation.report.app)
                 .await?;
         }
+        let options = self.options(&provider).await?;
+        let placement = Box::pin(self.place(&provider, &app, &options)).await?;
+        let located = placement.provider(&provider);
         let mut config = self.config();
-        match self.operation.request.removed.clone() {
-            // A provider restores a resource only once, and only that response has its password.
-            Some(id) if is_repeated => {
-                self.call(remove_unrecorded(self.worker, &provider, &id)).await?
-            }
-            Some(id) => self.require_removed(&provider, &id).await?,
-            None => {}
+        // A provider restores a resource only once, and only that response has its password.
+        if let Some(id) = self.operation.request.removed.clone().filter(|_| is_repeated) {
+            self.call(remove_unrecorded(self.worker, located, &id)).await?;
         }
-        if let Some(servers) = self.start_engine(&provider).await? {
-            config["servers"] = servers.into();
-        }
+        let count = Box::pin(self.start_server(&provider, &placement)).await?;
+        servers::configure(&mut config, (&provider, &placement), Some(&app), &options, count);
         let (http, key) = (&self.worker.0.http, self.operation.report.id.clone());
-        let request = provisioning::create(http, &provider, &config, key.as_str());
-        let created = self.call(async { Ok(request.await?) }).await?;
+        let request = provisioning::create(http, located, &config, key.as_str());
+        let created = placement.adopt(self.call(async { Ok(request.await?) }).await?)?;
         let resource = Resource {
             provider: provider.id.clone(),
             external_id: created.id.clone(),
@@ -55,7 +57,7 @@ impl Run<'_> {
         match self.store_created(&provider, resource).await {
             Err(Failure::Final(cause)) => {
                 // This fails if the claim was lost: the resource is then the other worker's.
-                self.call(remove_unrecorded(self.worker, &provider, &created.id)).await?;
+                self.call(remove_unrecorded(self.worker, located, &created.id)).await?;
                 self.operation.progress.is_uncertain = false;
                 self.save(Next::Continue).await?;
                 Err(Failure::Final(cause))
@@ -66,11 +68,48 @@ impl Run<'_> {
 
     /// What the provider is told about the new resource.
     pub(super) fn config(&self) -> Value {
-        self.operation
-            .request
-            .removed
-            .as_ref()
-            .map_or_else(|| json!({}), |id| json!({"restore": id}))
+        let removed = self.operation.request.removed.as_ref();
+        let mut config = removed.map_or_else(|| json!({}), |id| json!({"restore": id}));
+        servers::add_name(&mut config, self.operation.progress.server.as_deref());
+        config
+    }
+
+    /// A copy gets a server like that of its source.
+    async fn options(&self, provider: &Provider) -> Result<ServerOptions> {
+        let (db, request) = (self.worker.client().await?, &self.operation.request);
+        let source = match (&request.resource, &request.database) {
+            (Some(id), _) => Some(store::resources::find(&db, id).await?),
+            (None, Some(name)) => {
+                optional(store::resources::find_database(&db, &provider.name, name).await)?
+            }
+            (None, None) => None,
+        };
+        match source {
+            Some(source) => servers::options_like(&db, provider, &source.resource).await,
+            None => Ok(request.options.clone()),
+        }
+    }
+
+    /// Chooses the server. A request that may have had an effect is repeated on the same one.
+    async fn place(
+        &mut self,
+        provider: &Provider,
+        app: &App,
+        options: &ServerOptions,
+    ) -> Result<Placement> {
+        let (progress, key) = (&self.operation.progress, self.operation.report.id.as_str());
+        if progress.is_uncertain {
+            return servers::named(&self.worker.client().await?, progress.server.as_deref()).await;
+        }
+        let placement = match &self.operation.request.removed {
+            Some(id) => {
+                self.require_removed(provider, id).await?;
+                servers::select_former(self.worker, provider, id).await?
+            }
+            None => servers::select(self.worker, provider, app, options, key).await?,
+        };
+        self.operation.progress.server = placement.name().map(str::to_owned);
+        Ok(placement)
     }
 
     /// Takes a resource that is attached but not in use, as older clients leave one after a failed deployment.
@@ -104,9 +143,7 @@ impl Run<'_> {
 
     /// A mistyped ID must neither start an engine, nor be removed by a repeated attempt.
     async fn require_removed(&self, provider: &Provider, id: &str) -> Result<()> {
-        if engines::is_in_use(self.worker, provider).await?
-            && provisioning::removed(self.worker, provider).await?.iter().any(|it| it.id == id)
-        {
+        if provisioning::removed(self.worker, provider).await?.iter().any(|it| it.id == id) {
             return Ok(());
         }
         let name = &provider.name;
@@ -115,18 +152,30 @@ impl Run<'_> {
         )))
     }
 
-    async fn start_engine(&mut self, provider: &Provider) -> Result<Option<u32>> {
-        if !engines::is_in_use(self.worker, provider).await? {
-            self.note(format!("Starting {} for its first use on this cluster...", provider.name));
+    async fn start_server(
+        &mut self,
+        provider: &Provider,
+        placement: &Placement,
+    ) -> Result<Option<u32>> {
+        if !servers::is_started(self.worker, provider, placement).await? {
+            self.note(match placement.name() {
+                Some(name) => format!("Starting the database server {name}..."),
+                None => format!("Starting {} for its first use on this cluster...", provider.name),
+            });
             self.save(Next::Continue).await?;
         }
-        let servers = engines::start(self.worker, provider).await?;
-        // The request for the resource reports a failure of the provider.
-        let description = provisioning::client(self.worker, provider).await?.describe().await;
-        if let Some(notice) = description.ok().flatten().and_then(|it| it.notice) {
+        let count = servers::start(self.worker, provider, placement).await?;
+        let description = match placement {
+            Placement::Team(_) => ProviderDescription::builtin(&provider.name),
+            // The request for the resource reports a failure of the provider.
+            Placement::Shared => {
+                provisioning::client(self.worker, provider).await?.describe().await.ok().flatten()
+            }
+        };
+        if let Some(notice) = description.and_then(|it| it.notice) {
             self.note(notice);
         }
-        Ok(servers)
+        Ok(count)
     }
 
     /// It changes nothing in memory unless it succeeds.
@@ -144,8 +193,11 @@ impl Run<'_> {
             | OperationKind::Remove
             | OperationKind::Rotate => Stage::Deploy,
         };
-        (self.operation.report.resource, self.operation.progress.has_created) = (resource.id, true);
+        self.operation.report.resource.clone_from(&resource.id);
+        self.operation.progress.has_created = true;
         let committed = self.commit(change, Next::Stage(stage)).await;
+        drop(client);
+        requests::publish(self.worker, &resource).await;
         // The commit may have succeeded nevertheless, so the resource must not be removed.
         committed.map_err(|error| Failure::Temporary(error.message().to_owned(), super::RETRIES))
     }
@@ -154,6 +206,7 @@ impl Run<'_> {
         let (provider, resource) = self.prepare_irreversible().await?;
         let is_repeated = self.operation.progress.is_uncertain;
         let unavailable = engines::unavailable(&self.worker.client().await?, &provider).await?;
+        let provider = servers::provider_of(self.worker, &provider, &resource.external_id).await?;
         let request =
             provisioning::remove(&self.worker.0.http, &provider, &resource.external_id, Data::Keep);
         self.call(async {
@@ -189,10 +242,12 @@ impl Run<'_> {
             }
         }
         let (provider, resource) = self.prepare_irreversible().await?;
-        let (client, old) =
-            (provisioning::client(self.worker, &provider).await?, resource.provisioned());
+        let old = resource.provisioned();
+        let placement = servers::locate(&self.worker.client().await?, &provider, &old.id).await?;
+        let client = provisioning::client(self.worker, placement.provider(&provider)).await?;
         let rotated =
             self.call(async { rotation(&provider, &old.id, client.rotate(&old).await) }).await?;
+        let rotated = placement.adopt(rotated)?;
         let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
         let current = self.resource(change.tx()).await?.resource;

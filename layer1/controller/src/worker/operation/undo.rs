@@ -6,6 +6,7 @@ use super::deploy::{Rollout, rollout};
 use super::{Failure, Next, RETRIES, Run, Step, edits};
 use crate::apps::releases;
 use crate::apps::resources::provisioning::{self, Data};
+use crate::apps::resources::servers;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
@@ -84,6 +85,8 @@ impl Run<'_> {
             let report = &self.operation.report;
             let has_data = report.kind == OperationKind::Restore || report.deployment.is_some();
             let data = if has_data { Data::Keep } else { Data::Destroy };
+            let provider =
+                servers::provider_of(self.worker, &provider, &resource.external_id).await?;
             let removed =
                 provisioning::remove(&self.worker.0.http, &provider, &resource.external_id, data);
             removed.await.map_err(|error| Failure::Temporary(error.to_string(), RETRIES))?;

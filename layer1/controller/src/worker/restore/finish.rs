@@ -6,6 +6,7 @@ use http::StatusCode;
 use super::switch::start;
 use super::{POLL_INTERVAL, Run, Step, warning};
 use crate::apps::resources::provisioning::{self, Data, ProviderError};
+use crate::apps::resources::servers;
 use crate::error::{Error, optional};
 use crate::store;
 use crate::store::desired::DesiredCounts;
@@ -59,6 +60,7 @@ impl Run<'_> {
                 let is_restored = store::resources::is_stored(&db, &provider, &id).await?;
                 drop(db);
                 if !is_restored {
+                    let provider = servers::provider_of(self.worker, &provider, &id).await?;
                     removed(
                         provisioning::remove(&self.worker.0.http, &provider, &id, Data::Keep).await,
                     )?;
@@ -153,6 +155,7 @@ impl Run<'_> {
         };
         change.commit().await?;
         drop(client);
+        let provider = servers::provider_of(self.worker, &provider, &resource.external_id).await?;
         removed(
             provisioning::remove(
                 &self.worker.0.http,

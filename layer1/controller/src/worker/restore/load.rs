@@ -1,6 +1,6 @@
 //! The stage that loads the images, and fills new databases and volumes. No app has those yet.
 
-use controller_api::{Provider, Resource, SavedVolume};
+use controller_api::{App, Provider, Resource, SavedVolume};
 use kit_ids::{AppId, HostId, VolumeId};
 use placement::HostState;
 use serde_json::json;
@@ -8,8 +8,8 @@ use serde_json::json;
 use super::archive::Archive;
 use super::{Run, Step, temporary, warning};
 use crate::apps::resources::provisioning::ProviderError;
-use crate::apps::resources::requests::SCRATCH;
-use crate::apps::resources::{dumps, engines, operations, provisioning};
+use crate::apps::resources::requests::{self, SCRATCH};
+use crate::apps::resources::{dumps, operations, provisioning, servers};
 use crate::apps::volumes::files;
 use crate::error::{Error, Result};
 use crate::state::hosts::Host;
@@ -59,11 +59,14 @@ impl Run<'_> {
         let provider = operations::find_provider(&self.worker.client().await?, &name).await?;
         let id = match self.database(index).new.clone() {
             Some(id) => id,
-            None => self.create_database(&provider, index).await?.id.ok_or(Error::NotFound)?,
+            None => {
+                Box::pin(self.create_database(&provider, index)).await?.id.ok_or(Error::NotFound)?
+            }
         };
         let new = store::resources::find(&self.worker.client().await?, &id).await?;
-        let (client, new) =
-            (dumps::client(self.worker, &provider).await?, new.resource.provisioned());
+        let new = new.resource.provisioned();
+        let provider = servers::provider_of(self.worker, &provider, &new.id).await?;
+        let client = dumps::client(self.worker, &provider).await?;
         let dump = archive.body(self.database(index).entry.as_deref().unwrap_or_default())?;
         let load =
             async { client.restore(&new, |it| it.body_stream(dump)).await?.finish(|_| {}).await };
@@ -81,9 +84,23 @@ impl Run<'_> {
         let mut config = json!({ SCRATCH: true });
         let starting =
             |error: Error| Failure::Temporary(error.message().to_owned(), SERVER_ERROR_RETRIES);
-        if let Some(servers) = engines::start(self.worker, provider).await.map_err(starting)? {
-            config["servers"] = servers.into();
-        }
+        // The app that gets the database may not exist yet, so only its team is known.
+        let owner = App { team: self.restore.report.team.clone(), ..App::default() };
+        let Database { resource, key, config: sent, .. } =
+            &self.restore.progress.plan.databases[index];
+        let client = self.worker.client().await?;
+        let options = servers::options_like(&client, provider, resource).await?;
+        let earlier = match sent {
+            Some(sent) => servers::of_request(&client, sent).await?,
+            None => None,
+        };
+        drop(client);
+        let placement = match earlier {
+            Some(placement) => placement,
+            None => servers::select(self.worker, provider, &owner, &options, key.as_str()).await?,
+        };
+        let count = servers::start(self.worker, provider, &placement).await.map_err(starting)?;
+        servers::configure(&mut config, (provider, &placement), Some(&owner), &options, count);
         // The dump of a Redis database may not fit into the default limits.
         let original = self.database(index).resource.external_id.clone();
         let is_stored =
@@ -101,13 +118,15 @@ impl Run<'_> {
         self.note(format!("Loading the data into a new {} database...", provider.name));
         self.save().await?;
         let key = self.database(index).key.clone();
+        let located = placement.provider(provider);
         let created =
-            provisioning::create(&self.worker.0.http, provider, &config, key.as_str()).await;
+            provisioning::create(&self.worker.0.http, located, &config, key.as_str()).await;
         let created = created.map_err(|error| {
             let is_server_error =
                 matches!(&error, ProviderError::Status { status, .. } if status.is_server_error());
             provider_failure(error.into(), is_server_error)
         })?;
+        let created = placement.adopt(created)?;
         let resource = Resource {
             provider: provider.id.clone(),
             external_id: created.id,
@@ -120,6 +139,8 @@ impl Run<'_> {
         let database = self.database(index);
         (database.new, database.config) = (resource.id.clone(), None);
         self.commit(change).await?;
+        drop(client);
+        requests::publish(self.worker, &resource).await;
         Ok(resource)
     }
 

@@ -276,6 +276,12 @@ fn resources() -> Vec<Case> {
         case("GET /apps/$app/resources/$resource/copies", Admin),
         case("POST /apps/$app/resources/$resource/reset", Admin),
         case("POST /apps/$app/resources/$resource/tunnel", Deployer).upgrade(),
+        case("GET /database-servers", Viewer),
+        case("GET /database-servers/$server", TeamViewer),
+        case("PATCH /database-servers/$server", TeamAdmin).body("{}"),
+        case("DELETE /database-servers/$server", TeamAdmin),
+        // It has no release.
+        case("POST /database-servers/$server/start", ClusterAdmin).status(400),
         case("GET /databases/postgres", ClusterAdmin),
         case("POST /databases/postgres/failover", ClusterAdmin).body("{}"),
         // The fake server has no status, and there is no backup service.

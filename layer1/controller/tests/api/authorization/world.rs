@@ -70,6 +70,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("layer", uuid().replace('-', "").repeat(2)),
         ("user", format!("{app}-user@example.com")),
         ("member", format!("{team}-member@example.com")),
+        ("server", format!("postgres-{}", uuid())),
         ("event", "987654321".to_owned()),
     ]);
     let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source operation token invitation channel drain";
@@ -145,7 +146,7 @@ impl World {
             create_build(&world.server, objects).await;
         }
         // The team of system apps is not hidden.
-        for name in ["team", "member", "group"] {
+        for name in ["team", "member", "group", "server"] {
             world.system.insert(name, world.missing[name].clone());
         }
         world
@@ -239,6 +240,8 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
     if !is_system {
         call("POST /groups", json!({"name": "$group", "team": "$team"})).await;
         let project = r#"
+            INSERT INTO apps (name, team, meta) VALUES ('$server', '$team', '{"flynn-system-app": "true",
+                "flynn-database-server": "team", "flynn-database-provider": "postgres", "flynn-database-version": "17"}');
             INSERT INTO compose_projects SELECT id, '{"template_variables": {"password": "SECRET-$app-template"}}'
                 FROM groups WHERE name = '$group';
             INSERT INTO deleted_projects (id, name, team, contents, artifacts, kept_until)
