@@ -1,11 +1,14 @@
 //! The database engines that apps can add. Their apps have no jobs until the controller starts them at first use.
+//! New databases are on the servers of teams, so a shared server starts only for a restore or for a cluster admin.
 
 mod mongodb;
 mod mysql;
 mod redis;
+mod templates;
 
 use controller_api::{META_DATABASE, META_PROVIDER, ProcessType, Strategy};
 
+pub(crate) use self::templates::OPTIONAL_IMAGES;
 use crate::platform::{CORE, process, server};
 use crate::steps::{AppSpec, Count, ResourceSpec, Step, app, args, temporary_volume};
 use crate::values::Value;
@@ -13,17 +16,12 @@ use crate::values::Value;
 const NONE: Count = Count::Jobs { singleton: 0, cluster: 0 };
 
 pub(crate) fn steps() -> Vec<Step> {
-    [redis::steps(), mysql::steps(), mongodb::steps()].concat()
+    [redis::steps(), mysql::steps(), mongodb::steps(), templates::steps()].concat()
 }
 
 /// An app whose process type `web` runs `flynn-core PROVIDER api` as the service `NAME-api`, in the image `NAME`.
 fn provider(name: &'static str, provider: &'static str, url: &'static str) -> AppSpec {
-    let web = ProcessType {
-        args: args(&[CORE, provider, "api"]),
-        // Dumps are stored here while they are restored.
-        volumes: vec![temporary_volume()],
-        ..server(CORE, provider, &format!("{name}-api"))
-    };
+    let web = provider_process(provider, &format!("{name}-api"));
     AppSpec {
         meta: [(META_PROVIDER.to_owned(), url.to_owned())].into(),
         provider: Some(ResourceSpec { name: provider, url }),
@@ -31,6 +29,15 @@ fn provider(name: &'static str, provider: &'static str, url: &'static str) -> Ap
         deploy_timeout: 300,
         processes: vec![process("web", NONE, web)],
         ..app(name, name)
+    }
+}
+
+fn provider_process(provider: &str, service: &str) -> ProcessType {
+    ProcessType {
+        args: args(&[CORE, provider, "api"]),
+        // Dumps are stored here while they are restored.
+        volumes: vec![temporary_volume()],
+        ..server(CORE, provider, service)
     }
 }
 

@@ -236,9 +236,13 @@ pub(crate) fn database_server(port: u16, request: i64) -> ProcessType {
     }
 }
 
-fn postgres() -> AppSpec {
-    let mut api = server(CORE, "postgres-api", "postgres-api");
+pub(crate) fn postgres_provider(service: &str) -> ProcessType {
+    let mut api = server(CORE, "postgres-api", service);
     api.resources.set(ResourceKind::TempDisk, Some(DUMP_SCRATCH), Some(DUMP_SCRATCH));
+    api
+}
+
+fn postgres() -> AppSpec {
     AppSpec {
         meta: critical(),
         strategy: Strategy::Sirenia,
@@ -261,7 +265,7 @@ fn postgres() -> AppSpec {
                     ..database_server(5432, POSTGRES)
                 },
             ),
-            process("web", ONE_OR_TWO, api),
+            process("web", ONE_OR_TWO, postgres_provider("postgres-api")),
         ],
         ..app("postgres", "postgres")
     }

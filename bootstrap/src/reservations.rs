@@ -14,6 +14,8 @@ pub(crate) const MEDIUM: i64 = 32 << 20;
 pub(crate) const POSTGRES: i64 = 96 << 20;
 pub(crate) const MARIADB: i64 = 128 << 20;
 pub(crate) const MONGODB: i64 = 192 << 20;
+/// A team's PostgreSQL server, which has small buffers until it is used.
+pub(crate) const TEAM_POSTGRES: i64 = 48 << 20;
 const LIMIT: i64 = 1 << 30;
 
 /// Adds a memory request and the default limit, unless `resources` has its own.

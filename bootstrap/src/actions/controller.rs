@@ -27,7 +27,7 @@ use super::{ActionError, Context, call};
 use crate::steps::{AppSpec, RouteSpec};
 
 pub(crate) use self::encryption::enable_encryption;
-pub(crate) use self::engines::name_conflict;
+pub(crate) use self::engines::{missing_optional_image, name_conflict};
 pub(crate) use self::in_place::{recover, recover_local};
 pub(crate) use self::running::{missing_build_image, read_platform, require_images};
 pub(crate) use self::update::{Change, refresh};
@@ -49,6 +49,9 @@ pub(super) async fn deploy_app(
     spec: &AppSpec,
     context: &mut Context<'_>,
 ) -> Result<(), ActionError> {
+    if let Some(reason) = missing_optional_image(spec, context.hosts).await? {
+        return Err(ActionError::Skipped(reason));
+    }
     if let Some(reason) = name_conflict(spec, context).await? {
         return Err(ActionError::Skipped(reason));
     }

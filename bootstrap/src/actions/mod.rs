@@ -15,8 +15,8 @@ use kit_backup::Backup;
 use kit_http::ClientError;
 
 pub(crate) use self::controller::{
-    Change, enable_encryption, keys, missing_build_image, name_conflict, read_platform, recover,
-    recover_local, refresh, require_images,
+    Change, enable_encryption, keys, missing_build_image, missing_optional_image, name_conflict,
+    read_platform, recover, recover_local, refresh, require_images,
 };
 pub(crate) use self::run_app::layer0;
 use crate::cluster::Host;

@@ -187,6 +187,13 @@ async fn update_components(
             continue;
         }
         if let Action::DeployApp(spec) = &step.action {
+            if let Some(reason) =
+                actions::missing_optional_image(spec, hosts).await.map_err(failed)?
+            {
+                // It matters only if the cluster has had the image, and may have servers that run it.
+                updated.skipped.extend(record.is_done(step.id).then_some(reason));
+                continue;
+            }
             let context =
                 Context { step: step.id, hosts, options, record: &mut record, backup: None };
             if let Some(reason) = actions::name_conflict(spec, &context).await.map_err(failed)? {

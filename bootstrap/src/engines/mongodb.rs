@@ -24,12 +24,16 @@ pub(super) fn steps() -> Vec<Step> {
         ("MONGO_PWD", made("mongodb-password", "Data")),
         ("MONGODB_MIRROR", Value::Env("MONGODB_MIRROR")),
     ]);
+    vec![
+        random("mongodb-password", 16, Encoding::Hex, "MONGODB_PASSWORD"),
+        Step { id: "mongodb", action: Action::DeployApp(Box::new(with_servers(app, servers()))) },
+    ]
+}
+
+pub(super) fn servers() -> ProcessType {
     let mut servers =
         ProcessType { args: args(&[CORE, "mongodb", "server"]), ..database_server(27017, MONGODB) };
     servers.resources.set(ResourceKind::MaxFd, Some(FILES), Some(FILES));
     servers.resources.set(ResourceKind::MaxProcs, Some(THREADS), Some(THREADS));
-    vec![
-        random("mongodb-password", 16, Encoding::Hex, "MONGODB_PASSWORD"),
-        Step { id: "mongodb", action: Action::DeployApp(Box::new(with_servers(app, servers))) },
-    ]
+    servers
 }

@@ -16,10 +16,12 @@ pub(super) fn steps() -> Vec<Step> {
         ("MYSQL_USER", Value::text("flynn")),
         ("MYSQL_PWD", made("mariadb-password", "Data")),
     ];
-    let servers =
-        ProcessType { args: args(&[CORE, "mysql", "server"]), ..database_server(3306, MARIADB) };
     vec![
         random("mariadb-password", 16, Encoding::Hex, "MARIADB_PASSWORD"),
-        Step { id: "mariadb", action: Action::DeployApp(Box::new(with_servers(app, servers))) },
+        Step { id: "mariadb", action: Action::DeployApp(Box::new(with_servers(app, servers()))) },
     ]
+}
+
+pub(super) fn servers() -> ProcessType {
+    ProcessType { args: args(&[CORE, "mysql", "server"]), ..database_server(3306, MARIADB) }
 }

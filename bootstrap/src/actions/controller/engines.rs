@@ -7,10 +7,13 @@ use controller_api::{
 use kit_ids::ReleaseId;
 use tokio::time::Instant;
 
+use super::super::run_app::image;
 use super::super::{ActionError, Context, call};
 use super::client;
 use super::update::{Change, DEPLOYMENT_TIMEOUT, counts, deploy, runs_image};
+use crate::cluster::Host;
 use crate::engine::UpdateMode;
+use crate::engines::OPTIONAL_IMAGES;
 use crate::steps::AppSpec;
 
 /// With this many servers, one can be replaced without downtime.
@@ -24,7 +27,7 @@ pub(crate) async fn name_conflict(
     if spec.name == DASHBOARD_APP {
         return super::dashboard::find_conflict(context).await;
     }
-    if spec.provider.is_none() {
+    if spec.provider.is_none() && !spec.is_server_template() {
         return Ok(None);
     }
     let (client, failed) = (client(context).await?, || call("listing apps and providers"));
@@ -32,7 +35,32 @@ pub(crate) async fn name_conflict(
     Ok(conflict(spec, &apps, &client.providers().await.map_err(failed())?))
 }
 
+/// Why a template is skipped, if its image is optional and the first of the hosts lacks it.
+pub(crate) async fn missing_optional_image(
+    spec: &AppSpec,
+    hosts: &[Host],
+) -> Result<Option<String>, ActionError> {
+    if !OPTIONAL_IMAGES.contains(&spec.image) {
+        return Ok(None);
+    }
+    match image(spec.image, hosts.get(..1).unwrap_or_default()).await {
+        Err(ActionError::NoImage(image)) => {
+            Ok(Some(format!("this host lacks the image {image}, which {} needs", spec.name)))
+        }
+        found => found.map(|_| None),
+    }
+}
+
 fn conflict(spec: &AppSpec, apps: &[App], providers: &[Provider]) -> Option<String> {
+    if spec.is_server_template() {
+        return apps.iter().find(|other| has_taken_name(spec, other)).map(|other| {
+            format!(
+                "a version of a database engine was not added, because an app is named {}. To get it, move that app to \
+                 another name with `flynn export` and `flynn import --name`, delete it, and run `flynn-host update`",
+                other.name
+            )
+        });
+    }
     let (provider, app) = (spec.provider.as_ref()?, spec.name);
     let name = provider.name;
     if apps.iter().any(|other| has_taken_name(spec, other)) {
@@ -53,6 +81,9 @@ fn conflict(spec: &AppSpec, apps: &[App], providers: &[Provider]) -> Option<Stri
 pub(super) fn has_taken_name(spec: &AppSpec, app: &App) -> bool {
     if spec.name == DASHBOARD_APP {
         return app.name == spec.name && !app.is_confined();
+    }
+    if spec.is_server_template() {
+        return app.name == spec.name && !app.is_server_template();
     }
     let is_engine = app.is_system() && app.meta.contains_key(META_PROVIDER);
     spec.provider.is_some() && app.name == spec.name && !is_engine

@@ -11,12 +11,13 @@ use super::super::{ActionError, Context, call};
 use super::baseline::Baseline;
 use super::{client, engines, is_routed, keys};
 use crate::cluster::Host;
+use crate::engines::OPTIONAL_IMAGES;
 use crate::platform::{BUILD_IMAGES, CLUSTER_KEY};
 use crate::record::Record;
 use crate::steps::{Action, AppSpec, Step};
 use crate::values::Value;
 
-/// Fails unless the local host, which is the first, has every system image except those for builds.
+/// Fails unless the local host, which is the first, has every system image except those for builds and the optional ones.
 pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(), ActionError> {
     for step in steps {
         let name = if let Action::RunApp(spec) | Action::DeployApp(spec) = &step.action {
@@ -28,6 +29,9 @@ pub(crate) async fn require_images(steps: &[Step], hosts: &[Host]) -> Result<(),
         } else {
             continue;
         };
+        if OPTIONAL_IMAGES.contains(&name) {
+            continue;
+        }
         match image(name, &hosts[..1]).await {
             Err(ActionError::NoImage(name)) => return Err(ActionError::NoLocalImage(name)),
             found => drop(found?),

@@ -49,10 +49,7 @@ pub(crate) async fn refresh(
     mode: UpdateMode,
 ) -> Result<Change, ActionError> {
     match action {
-        Action::DeployApp(spec)
-            if spec.provider.is_some()
-                || spec.meta.contains_key(controller_api::META_DATABASE_TEMPLATE) =>
-        {
+        Action::DeployApp(spec) if spec.provider.is_some() || spec.is_server_template() => {
             let own = refresh_app(spec, &mut context, mode).await?;
             let image = image(spec.image, &this_host(&context).await?).await?;
             let resources = engines::refresh_resources(spec, &image, &context, mode).await?;

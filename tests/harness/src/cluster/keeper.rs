@@ -118,6 +118,8 @@ impl Keeper {
         let args = ["bootstrap", "--no-encryption", "--min-hosts", &hosts, "--peer-ips", &peers];
         let mut bootstrap = first.host.flynn_host(&self.bin, &args);
         bootstrap.args(["--job-timeout", "120", "--data-dir"]).arg(first.host.data_dir());
+        // Volumes are reserved at once, and all hosts share one disk.
+        bootstrap.env("DATABASE_DISK", "2GB");
         bootstrap.env("CLUSTER_DOMAIN", domain).stdout(Stdio::piped());
         let mut running = bootstrap.spawn()?;
         let lines = BufReader::new(running.stdout.take().context("stdout was asked for")?).lines();
