@@ -21,7 +21,7 @@ pub(crate) struct Args {
 
 #[derive(Debug, clap::Subcommand)]
 enum Action {
-    /// Set limits: apps=10, memory=16GB, databases=5. Requires the role cluster-admin
+    /// Set limits: apps=10, memory=16GB, databases=5, disk=100GB (of database servers). Requires the role cluster-admin
     Set {
         /// NAME=LIMIT
         #[arg(required = true)]
@@ -29,7 +29,7 @@ enum Action {
     },
     /// Remove limits. Requires the role cluster-admin
     Unset {
-        /// apps, memory or databases
+        /// apps, memory, databases or disk
         #[arg(required = true)]
         names: Vec<String>,
     },
@@ -70,11 +70,14 @@ fn field<'a>(limits: &'a mut QuotaLimits, name: &str) -> Result<&'a mut Option<u
         "apps" => Ok(&mut limits.apps),
         "memory" => Ok(&mut limits.memory),
         "databases" => Ok(&mut limits.databases),
-        _ => Err(Error::msg(format!("unknown quota {name:?}: expected apps, memory or databases"))),
+        "disk" => Ok(&mut limits.database_disk),
+        _ => Err(Error::msg(format!(
+            "unknown quota {name:?}: expected apps, memory, databases or disk"
+        ))),
     }
 }
 
-/// Reads `NAME=LIMIT`. Memory other than 0 needs a unit.
+/// Reads `NAME=LIMIT`. A size other than 0 needs a unit.
 pub fn parse(text: &str) -> Result<(&str, Option<u64>)> {
     let invalid = || {
         Error::msg(format!("invalid quota {text:?}"))
@@ -83,8 +86,10 @@ pub fn parse(text: &str) -> Result<(&str, Option<u64>)> {
     let (name, value) = text.split_once('=').ok_or_else(invalid)?;
     field(&mut QuotaLimits::default(), name)?;
     let limit = match (name, value.parse::<u64>().ok()) {
-        ("memory", Some(1..)) => None,
-        ("memory", None) => parse_binary_size(value).and_then(|bytes| u64::try_from(bytes).ok()),
+        ("memory" | "disk", Some(1..)) => None,
+        ("memory" | "disk", None) => {
+            parse_binary_size(value).and_then(|bytes| u64::try_from(bytes).ok())
+        }
         (_, number) => number,
     };
     Ok((name, Some(limit.ok_or_else(invalid)?)))
@@ -97,9 +102,13 @@ fn print(quota: &TeamQuota, context: &mut Context<'_>) -> Result<()> {
         ("apps", usage.apps, limits.apps),
         ("memory", usage.memory, limits.memory),
         ("databases", usage.databases, limits.databases),
+        ("disk", usage.database_disk, limits.database_disk),
     ] {
+        if name == "disk" && used == 0 && limit.is_none() {
+            continue;
+        }
         let format = |amount: u64| match name {
-            "memory" if amount > 0 => Bytes(amount).to_string(),
+            "memory" | "disk" if amount > 0 => Bytes(amount).to_string(),
             _ => amount.to_string(),
         };
         table.row([name.to_owned(), format(used), limit.map_or("unlimited".to_owned(), format)]);

@@ -1,6 +1,7 @@
 //! `flynn resource`: an app's resources, such as databases.
 
 mod list;
+mod servers;
 
 use controller_api::{
     OperationKind, OperationRequest, Resource, Role, resource_variables as variables,
@@ -33,6 +34,8 @@ enum Action {
     Add {
         #[command(flatten)]
         name: Name,
+        #[command(flatten)]
+        options: servers::Options,
         /// Name of the provider, such as postgres, mysql, mongodb or redis
         provider: String,
     },
@@ -87,6 +90,27 @@ enum Action {
         /// Operation ID
         id: Option<OperationId>,
     },
+    /// List the database servers of your teams
+    Servers {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+    },
+    /// Change the memory, the disk or the replicas of a team's database server
+    Resize {
+        #[command(flatten)]
+        size: servers::Size,
+        /// Name, as listed by `flynn resource servers`
+        server: String,
+    },
+    /// Remove a database server that has no resources, before its removed databases expire
+    RemoveServer {
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+        /// Name, as listed by `flynn resource servers`
+        server: String,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -99,9 +123,12 @@ struct Name {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::run(args.json, context).await,
-        Some(Action::Add { name, provider }) => {
+        Some(Action::Servers { json }) => servers::list(json, context).await,
+        Some(Action::Resize { size, server }) => servers::resize(&server, size, context).await,
+        Some(Action::RemoveServer { yes, server }) => servers::remove(&server, yes, context).await,
+        Some(Action::Add { name, options, provider }) => {
             let request = OperationRequest::new(OperationKind::Add, &provider);
-            let request = OperationRequest { name: name.alias, ..request };
+            let request = OperationRequest { name: name.alias, options: options.into(), ..request };
             let done = operation::complete(&request, context).await?;
             operation::report(&done, "Created", " and release", context)
         }

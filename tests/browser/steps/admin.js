@@ -97,7 +97,7 @@ async function inviteToTeam(page, colleague, email, team) {
   await act(page, "Edit quota", { Apps: "3", Memory: "2" }, "Save");
   await see(page, "Enter a size with a unit");
   await submit(page, "Save", { Memory: "2GB" });
-  assert.deepEqual((await page.locator("#usage dd").allInnerTexts()).map((text) => text.trim()), ["0 of 3", "0 of 2 GB", "0 (no limit)"]);
+  assert.deepEqual((await page.locator("#usage dd").allInnerTexts()).map((text) => text.trim()), ["0 of 3", "0 of 2 GB", "0 (no limit)", "0 (no limit)"]);
   await act(page, "Invite", { Email: email, Role: "admin" }, "Create link");
   await colleague.goto(await takeSecret(page));
   await submit(colleague, "Accept invitation", { Password: NEW_PASSWORD });

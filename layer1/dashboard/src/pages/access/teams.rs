@@ -75,12 +75,17 @@ impl Quota {
             ("apps", "Apps", usage.apps, limits.apps),
             ("memory", "Memory", usage.memory, limits.memory),
             ("databases", "Databases", usage.databases, limits.databases),
+            ("disk", "Database disk", usage.database_disk, limits.database_disk),
         ];
         quotas.map(|(name, label, used, limit)| Self { name, label, used, limit }).into()
     }
 
+    fn is_size(&self) -> bool {
+        ["memory", "disk"].contains(&self.name)
+    }
+
     fn format(&self, amount: u64) -> String {
-        if self.name == "memory" { Unit::Bytes.format(amount as f64) } else { amount.to_string() }
+        if self.is_size() { Unit::Bytes.format(amount as f64) } else { amount.to_string() }
     }
 
     fn used_text(&self) -> String {
@@ -94,13 +99,13 @@ impl Quota {
     /// The limit without rounding, so that saving the form does not change it.
     fn input(&self) -> String {
         match self.limit {
-            Some(limit @ 1..) if self.name == "memory" => Bytes(limit).to_string(),
+            Some(limit @ 1..) if self.is_size() => Bytes(limit).to_string(),
             limit => limit.map(|limit| limit.to_string()).unwrap_or_default(),
         }
     }
 
     fn placeholder(&self) -> &'static str {
-        if self.name == "memory" { "No limit, or a size such as 16GB" } else { "No limit" }
+        if self.is_size() { "No limit, or a size such as 16GB" } else { "No limit" }
     }
 
     fn is_reached(&self) -> bool {
@@ -149,15 +154,19 @@ async fn create(Api(api): Api, fields: Fields) -> Result<Done> {
 async fn set_quota(Api(api): Api, Path(team): Path<String>, fields: Fields) -> Result<Done> {
     let count =
         |name| fields.optional(name).map(|_| fields.parse(name, "a whole number")).transpose();
-    let memory = fields.optional("memory").map(|text| {
-        let has_unit = text == "0" || text.ends_with(char::is_alphabetic);
-        let bytes = parse_binary_size(text).filter(|_| has_unit).and_then(|it| it.try_into().ok());
-        bytes.ok_or_else(|| Error::field("memory", "Enter a size with a unit, such as 16GB."))
-    });
+    let size = |name: &'static str| {
+        fields.optional(name).map(|text| {
+            let has_unit = text == "0" || text.ends_with(char::is_alphabetic);
+            let bytes =
+                parse_binary_size(text).filter(|_| has_unit).and_then(|it| it.try_into().ok());
+            bytes.ok_or_else(|| Error::field(name, "Enter a size with a unit, such as 16GB."))
+        })
+    };
     let limits = QuotaLimits {
         apps: count("apps")?,
-        memory: memory.transpose()?,
+        memory: size("memory").transpose()?,
         databases: count("databases")?,
+        database_disk: size("disk").transpose()?,
     };
     api.set_quota(&team, &limits).await?;
     Ok(Done::notice("The quota was saved."))
