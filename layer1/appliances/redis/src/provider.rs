@@ -89,7 +89,8 @@ impl Redis {
     async fn check_open(&self, name: &Name, password: &str) -> Result<bool> {
         let primary = self.primary(name).await?;
         let api = kit_http::Client::new(&driver::api_url(&primary).unwrap_or_default());
-        let status = api.map_err(|error| unreachable_server(&error))?.get_json("/status").await;
+        let api = api.map_err(|error| unreachable_server(&error))?.without_redirects();
+        let status = api.get_json("/status").await;
         let Status { peer, database } = status.map_err(|error| unreachable_server(&error))?;
         if !database.read_write {
             let reason = peer.problem.or(peer.waiting);
@@ -117,7 +118,8 @@ impl Redis {
         let name = Name::from_id(&resource.id)?;
         let key = self.apps.admin_password(&name).await?;
         let url = server::api_url(&self.primary(&name).await?).unwrap_or_default();
-        kit_http::Client::builder(&url).key(key).build().map_err(|error| unreachable_server(&error))
+        let api = kit_http::Client::builder(&url).key(key).build();
+        Ok(api.map_err(|error| unreachable_server(&error))?.without_redirects())
     }
 }
 
