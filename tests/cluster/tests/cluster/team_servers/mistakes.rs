@@ -66,7 +66,7 @@ fn one_teams_mistakes_harm_neither_another_team_nor_the_controller() {
     on_platform("teamserv1", async |platform| {
         let tasks = &Tasks::root("test");
         team_with_database(&platform, "calm", &["postgres"]).await?;
-        team_with_database(&platform, "rash", &["postgres", "--memory", "256MB", "--disk", "1GB"])
+        team_with_database(&platform, "rash", &["postgres", "--memory", "256MB", "--disk", "2GB"])
             .await?;
         let config = login(&platform, "calm").await?;
         let sessions = [
@@ -114,7 +114,7 @@ fn one_teams_mistakes_harm_neither_another_team_nor_the_controller() {
             ),
             (
                 "disk",
-                "CREATE TABLE filler AS SELECT repeat('x', 1900) FROM generate_series(1, 1000000)",
+                "CREATE TABLE filler AS SELECT repeat('x', 1900) FROM generate_series(1, 2000000)",
             ),
         ] {
             let client = session("rash").await?;
