@@ -22,8 +22,10 @@ pub const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The header with the variables of the resource that a request is about, so that a provider need not store passwords.
 pub const RESOURCE_ENV: &str = "flynn-resource-env";
 
-/// The variable of a PostgreSQL resource with its locale, unless that is `C.UTF-8`.
+/// The variable of a PostgreSQL resource with its locale, unless that is [`UNNAMED_LOCALE`].
 pub const LOCALE_VARIABLE: &str = "FLYNN_POSTGRES_LOCALE";
+/// The locale of resources that name none, as all did in earlier versions. It sorts by code point.
+pub const UNNAMED_LOCALE: &str = "C.UTF-8";
 
 /// What a provider supports.
 ///

@@ -1,12 +1,11 @@
 //! The locale of a database, which decides how it sorts text and changes case.
 
+use appliance_api::provider::UNNAMED_LOCALE;
 use appliance_provider::{ApiError, Result};
 use tokio_postgres::Client;
 
 use crate::databases::rows;
 
-/// The locale of resources that name none, as all did in earlier versions. It sorts by code point.
-const UNNAMED: &str = "C.UTF-8";
 const MAX_LENGTH: usize = 40;
 
 /// The name of one of the C library's locales.
@@ -19,7 +18,7 @@ impl Locale {
 
     /// Accepts names such as `de_DE.UTF-8`, `de_DE`, `sr_RS@latin` and `C`. Only the server knows whether one exists.
     pub(crate) fn parse(name: Option<&str>) -> Result<Self> {
-        let name = name.unwrap_or(UNNAMED);
+        let name = name.unwrap_or(UNNAMED_LOCALE);
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-@".contains(&byte);
         if name.is_empty() || name.len() > MAX_LENGTH || !name.bytes().all(is_allowed) {
             return Err(ApiError::validation(
@@ -46,7 +45,7 @@ impl Locale {
 
     /// The value of the resource's variable, if it needs one.
     pub(crate) fn variable(&self) -> Option<&str> {
-        Some(self.name()).filter(|name| *name != UNNAMED)
+        Some(self.name()).filter(|name| *name != UNNAMED_LOCALE)
     }
 
     /// The error for a locale that the server has refused.

@@ -1,6 +1,6 @@
 //! The options of a new database: who may give which, and what its provider is told about them.
 
-use appliance_api::provider::LOCALE_VARIABLE;
+use appliance_api::provider::{LOCALE_VARIABLE, UNNAMED_LOCALE};
 use controller_api::{App, DatabaseEngine, Provider, Resource, ServerKind, ServerOptions};
 use kit_pg::GenericClient;
 use serde_json::Value;
@@ -84,7 +84,9 @@ pub(crate) async fn options_like(
     provider: &Provider,
     source: &Resource,
 ) -> Result<ServerOptions> {
+    let is_postgres = source.env.contains_key(DatabaseEngine::POSTGRES.marker);
     let locale = source.env.get(LOCALE_VARIABLE).cloned();
+    let locale = locale.or_else(|| is_postgres.then(|| UNNAMED_LOCALE.to_owned()));
     let mut options = ServerOptions { locale, ..ServerOptions::default() };
     // The source may be a record in a backup, or a removed one without variables.
     let name = store::team_servers::of_resource(db, provider, &source.external_id).await?;
