@@ -10,13 +10,12 @@ use appliance_api::provider::{
     SettingScope,
 };
 use bytes::Bytes;
-use controller_api::{App, Client, META_PROVIDER, ProviderStatus, server_provider_url};
+use controller_api::{Client, META_PROVIDER, ProviderStatus, server_provider_url};
 use futures_util::Stream;
 use kit_backup::{Backup, ResourceEntry};
 use kit_diagnostics::with_causes;
 
 use super::super::controller::client;
-use super::servers::{self, Servers};
 use super::{ActionError, CHUNK_SIZE, Context, call};
 use crate::backup::{PendingResource, RESTORE_RESOURCES, ResourceRestore, RestoreProblems};
 
@@ -30,8 +29,6 @@ pub(in crate::actions) async fn run(context: &mut Context<'_>) -> Result<(), Act
 }
 
 async fn restore_all(controller: &Client, context: &mut Context<'_>) -> Result<(), ActionError> {
-    let servers = Servers::list(controller).await?;
-    RestoreProblems::note(context.record, "servers", servers.delete_unused(controller).await)?;
     let mut state = ResourceRestore::read(context.record)?;
     if state.pending.is_empty() {
         return Ok(());
@@ -42,11 +39,13 @@ async fn restore_all(controller: &Client, context: &mut Context<'_>) -> Result<(
         ))
     };
     let backup = context.backup.ok_or_else(|| incomplete(state.pending.len()))?;
+    let servers = super::servers::by_resource(controller).await;
+    let servers = servers.map_err(call("listing the database servers"))?;
     let (mut engines, mut at) = (BTreeMap::new(), 0);
     while let Some(pending) = state.pending.get(at) {
         let provider = pending.entry.provider.clone();
-        let server = servers.of(&pending.entry.id);
-        let key = (provider.clone(), server.map(|app| app.name.as_str()));
+        let server = servers.get(&pending.entry.id);
+        let key = (provider.clone(), server);
         if !engines.contains_key(&key) {
             let engine = match server {
                 Some(server) => Engine::start_server(&provider, server, controller, context).await,
@@ -125,18 +124,18 @@ impl Engine {
     /// The provider beside a team's server.
     async fn start_server(
         provider: &str,
-        server: &App,
+        server: &str,
         controller: &Client,
         context: &Context<'_>,
     ) -> Result<Option<Self>, ActionError> {
-        let failed = || call(format!("querying provider {provider}"));
+        let failed = || call(format!("starting the database server {server}"));
         let mut status = controller.provider_status(provider).await.map_err(failed())?;
         if let Some(reason) = status.unavailable {
             return Err(ActionError::Skipped(reason));
         }
         status.description = Description::builtin(provider);
-        servers::start(controller, server).await?;
-        let url = server_provider_url(&server.name);
+        controller.start_team_server(server).await.map_err(failed())?;
+        let url = server_provider_url(server);
         let http = context.http(&url).await.map_err(failed())?;
         Ok(Some(Self { client: ProviderClient::new(http, &url), status }))
     }

@@ -77,7 +77,8 @@ pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Resu
              greatest(1, (coalesce(deployments.processes, formations.processes) ->> kind)::numeric) AS replicas \
            FROM (SELECT id, release_id, meta ->> '{META_DATABASE}' AS kind FROM apps \
              WHERE $2::text IS NULL AND team = $1 AND deleted_at IS NULL AND NOT {NOT_SYSTEM} \
-               AND meta ? '{META_DATABASE_SERVER}' AND meta ? '{META_DATABASE_VERSION}') AS own \
+               AND meta ? '{META_DATABASE_SERVER}' AND meta ? '{META_DATABASE_VERSION}' \
+               AND NOT meta ? 'flynn-database-drill') AS own \
            LEFT JOIN deployments ON deployments.app_id = own.id AND deployments.finished_at IS NULL \
            LEFT JOIN formations ON formations.app_id = own.id AND formations.release_id = own.release_id \
            JOIN releases ON releases.id = coalesce(deployments.new_release_id, own.release_id)), \

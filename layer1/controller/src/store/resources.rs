@@ -145,6 +145,14 @@ pub(crate) async fn find_database(db: &impl Db, provider: &str, name: &str) -> R
     one(db, &query, &[&provider, &name], owned_from_row).await
 }
 
+/// The team's server of a resource, even if that was removed.
+pub(crate) async fn server_of(db: &impl Db, id: &ResourceId) -> Result<Option<String>> {
+    let (query, id) = ("SELECT server FROM resources WHERE id = $1::text::uuid", id.as_str());
+    let found =
+        super::first(db, query, &[&id], |row| Ok(row.try_get::<_, Option<String>>(0)?)).await?;
+    Ok(found.flatten())
+}
+
 /// The team's server that had the database with this name at a time. `None` for a shared server or an unknown name.
 pub(crate) async fn server_at(
     db: &impl Db,

@@ -2,6 +2,7 @@
 
 pub(crate) mod postgres;
 mod resources;
+mod server;
 
 use std::fmt::Display;
 use std::fs::File;

@@ -22,7 +22,7 @@ pub(super) async fn run(platform: &Platform, engines: &[&Engine]) -> anyhow::Res
         let line = format!("ok: the database of app {} ({})", engine.app, engine.name);
         ensure!(output.contains(&line) && !output.contains("removed later"), "{output}");
     }
-    // Each Redis database is an app.
+    // Each Redis database and each scratch server is an app.
     ensure!(count_apps()? == apps, "the scratch database is left");
     Ok(())
 }

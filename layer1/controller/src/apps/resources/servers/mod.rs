@@ -33,6 +33,8 @@ use crate::store;
 
 /// The key in the configuration of a provisioning request that names the team's server which gets it.
 const CONFIG_KEY: &str = "flynn_server";
+/// Metadata of the temporary server of a backup drill, which its team neither sees nor pays for.
+pub(crate) const META_DRILL: &str = "flynn-database-drill";
 /// The longest ID of a resource on a team's server, in bytes.
 const MAX_ID: usize = 255;
 
@@ -109,10 +111,12 @@ fn has_own_providers(provider: &str) -> bool {
     provider != DatabaseEngine::REDIS.provider
 }
 
-/// All servers of teams, without those that are being deleted, the oldest first.
+/// All servers of teams, without those of drills and those that are being deleted, the oldest first.
 pub(crate) async fn list(db: &impl GenericClient) -> Result<Vec<App>> {
     let mut servers = store::team_servers::list(db).await?;
-    servers.retain(|app| !app.meta.contains_key(META_DATABASE_REMOVED));
+    servers.retain(|app| {
+        [META_DATABASE_REMOVED, META_DRILL].iter().all(|key| !app.meta.contains_key(*key))
+    });
     Ok(servers)
 }
 

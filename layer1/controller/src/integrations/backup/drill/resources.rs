@@ -1,4 +1,4 @@
-//! Loads the dumps of Redis, MySQL and MongoDB through their providers, each into a new database that no app knows.
+//! Loads the dumps of resources through their providers, each into a new database that no app knows.
 //!
 //! The request for such a database stays stored until the database is destroyed. If the drill is killed, the controller
 //! finds the request abandoned and destroys it (`resources::requests`).
@@ -8,7 +8,9 @@ use std::time::Duration;
 use appliance_api::provider::{ProviderClient, Provisioned};
 use controller_api::Provider;
 use kit_backup::{Backup, ResourceEntry};
+use kit_ids::ResourceId;
 
+use super::server::{self, Origin};
 use super::{DrillError, Report, Result, chunks};
 use crate::apps::resources::engines;
 use crate::apps::resources::provisioning::{self, Data, Outcome};
@@ -18,7 +20,7 @@ use crate::state::Controller;
 use crate::store::{self, provision_requests};
 
 /// Much less than the time after which a request counts as abandoned.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const RENEWAL_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) async fn load(
     controller: &Controller,
@@ -31,7 +33,18 @@ pub(super) async fn load(
             (None, None) => report.skip(&entry, "its provider is not part of the platform"),
             (None, Some(provider)) => {
                 let dump = backup.stream(&entry.entry())?;
-                report.add(&entry, load_one(controller, &provider, &entry, dump).await);
+                let id = entry.id.parse().map_err(DrillError::about("invalid resource ID"))?;
+                let origin = server::origin(controller, &provider, &id).await?;
+                match origin {
+                    Origin::Shared => {
+                        report.add(&entry, load_one(controller, &provider, &id, dump).await);
+                    }
+                    Origin::Team(original) => {
+                        let loaded = Box::pin(server::load(controller, &original, &id, dump));
+                        report.add(&entry, loaded.await);
+                    }
+                    Origin::Deleted => report.skip(&entry, "its server was deleted"),
+                }
             }
         }
     }
@@ -48,14 +61,12 @@ async fn engine(controller: &Controller, entry: &ResourceEntry) -> Result<Option
 async fn load_one(
     controller: &Controller,
     provider: &Provider,
-    entry: &ResourceEntry,
+    id: &ResourceId,
     dump: kit_backup::Stream,
 ) -> Result<Vec<String>> {
     let mut config = serde_json::json!({ SCRATCH: true });
     // A restore keeps the limits of a Redis database too, and its dump may not fit into the default ones.
-    let id = entry.id.parse().map_err(DrillError::about("invalid resource ID"))?;
-    if let Some(original) =
-        optional(store::resources::find(&controller.client().await?, &id).await)?
+    if let Some(original) = optional(store::resources::find(&controller.client().await?, id).await)?
     {
         config["limits_of"] = original.resource.external_id.into();
     }
@@ -81,7 +92,7 @@ async fn load_one(
     loaded
 }
 
-async fn restore(
+pub(super) async fn restore(
     client: ProviderClient,
     scratch: &Provisioned,
     dump: kit_backup::Stream,
