@@ -46,12 +46,11 @@ pub fn is_database_alias(name: &str) -> bool {
     name.strip_prefix("db-").is_some_and(|id| has_groups(id, &[32]))
 }
 
-/// The service of a database server, its provider, its continuous backup, or the DNS name of one of its peers.
+/// The service of a database server, its provider, or the DNS name of one of its peers.
 fn is_of_server(name: &str) -> bool {
     let Some((engine, rest)) = name.split_once('-') else { return false };
     let Some((id, suffix)) = rest.split_at_checked(UUID_LENGTH) else { return false };
-    let is_known = matches!((engine, suffix), (_, "" | "-api") | ("postgres", "-backup"))
-        || is_peer_suffix(suffix);
+    let is_known = matches!(suffix, "" | "-api") || is_peer_suffix(suffix);
     ENGINES.contains(&engine) && has_groups(id, &[8, 4, 4, 4, 12]) && is_known
 }
 
@@ -80,7 +79,6 @@ mod tests {
         for (before, after, is_reserved) in [
             ("postgres", "", true),
             ("mariadb", "-api", true),
-            ("postgres", "-backup", true),
             ("mongodb", "-0a1b2c3d", true),
             ("redis", "-backup", false),
             ("shop", "", false),

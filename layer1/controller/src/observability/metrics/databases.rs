@@ -40,7 +40,7 @@ pub(crate) struct Database {
     /// `None` if the provider did not report it.
     pub(crate) usage: Option<ResourceUsage>,
     pub(crate) cluster: Option<Arc<DatabaseCluster>>,
-    /// The state of its engine's continuous backup.
+    /// The state of its server's continuous backup.
     pub(crate) backups: Option<Arc<DatabaseBackups>>,
 }
 
@@ -66,8 +66,6 @@ pub(crate) struct Inventory {
     servers: BTreeSet<String>,
     backup_times: BTreeMap<String, Timestamp>,
 }
-
-type ServiceState = (Option<Arc<DatabaseCluster>>, Option<Arc<DatabaseBackups>>);
 
 impl Inventory {
     pub(crate) async fn load(db: &impl GenericClient) -> Result<Self> {
@@ -113,21 +111,24 @@ impl Inventory {
         http: &kit_http::Client,
         discoverd: Option<&Discoverd>,
     ) -> Vec<Database> {
-        let mut states = BTreeMap::new();
+        let (mut clusters, mut backups) =
+            (BTreeMap::<String, Option<Arc<DatabaseCluster>>>::new(), BTreeMap::new());
         if let Some(discoverd) = discoverd {
             let services: BTreeSet<_> =
                 self.resources.iter().filter_map(Resource::database_service).collect();
             let mut polls = Vec::new();
             for service in services {
-                polls.push(poll_service(http, discoverd, service));
+                polls.push(poll_service(discoverd, service));
             }
-            states = run_limited(polls, CONCURRENT_SERVICES).await.into_iter().collect();
+            let (polled, stored) =
+                tokio::join!(run_limited(polls, CONCURRENT_SERVICES), poll_backups(http));
+            (clusters, backups) = (polled.into_iter().collect(), stored);
         }
         let databases = self.resources.iter().filter_map(|resource| {
             let provider = self.providers.iter().find(|it| it.id == resource.provider)?;
             let (id, service) = (resource_id(resource), resource.database_service());
-            let state = service.and_then(|service| states.get(service));
-            let (cluster, backups) = state.cloned().unwrap_or_default();
+            let cluster = service.and_then(|service| clusters.get(service)?.clone());
+            let backups = service.and_then(|service| backups.get(service).cloned());
             Some(Database {
                 provider: provider.name.clone(),
                 apps: resource.apps.clone(),
@@ -198,20 +199,28 @@ async fn poll_usage(
 }
 
 async fn poll_service(
-    http: &kit_http::Client,
     discoverd: &Discoverd,
     service: &str,
-) -> (String, ServiceState) {
-    let (cluster, backups) = tokio::join!(
-        timeout(REQUEST_TIMEOUT, crate::apps::databases::describe(discoverd, service)),
-        timeout(REQUEST_TIMEOUT, poll_backups(http, service)),
-    );
-    let state = (cluster.ok().flatten().map(Arc::new), backups.ok().flatten().map(Arc::new));
-    (service.to_owned(), state)
+) -> (String, Option<Arc<DatabaseCluster>>) {
+    let cluster =
+        timeout(REQUEST_TIMEOUT, crate::apps::databases::describe(discoverd, service)).await;
+    (service.to_owned(), cluster.ok().flatten().map(Arc::new))
 }
 
-async fn poll_backups(http: &kit_http::Client, service: &str) -> Option<DatabaseBackups> {
-    // Any app can register under a name that is not reserved.
-    let name = Some(format!("{service}-backup")).filter(|it| host_api::is_platform_service(it))?;
-    http.get_json(&format!("http://{name}.discoverd/backups")).await.ok()
+/// The continuous backup of each PostgreSQL server, by its service.
+async fn poll_backups(http: &kit_http::Client) -> BTreeMap<String, Arc<DatabaseBackups>> {
+    let request = http.get_json::<DatabaseBackups>("http://postgres-backup.discoverd/backups");
+    let Ok(Ok(mut platform)) = timeout(REQUEST_TIMEOUT, request).await else {
+        return BTreeMap::new();
+    };
+    let mut all = BTreeMap::new();
+    for server in std::mem::take(&mut platform.servers) {
+        let (bases, archived_until) = (server.bases, server.archived_until);
+        all.insert(
+            server.name,
+            Arc::new(DatabaseBackups { bases, archived_until, ..DatabaseBackups::default() }),
+        );
+    }
+    all.insert(DatabaseEngine::POSTGRES.provider.to_owned(), Arc::new(platform));
+    all
 }
