@@ -84,6 +84,25 @@ async fn an_operation_without_its_client_is_listed_and_followed() {
 }
 
 #[tokio::test]
+async fn the_options_of_a_server_are_never_ignored() {
+    let cluster = TestCluster::start().await;
+    let user = TestUser::of(&cluster);
+    cluster.app("shop").await;
+    for (command, want) in [
+        ("-a shop resource add --memory 2 postgres", "expected a size with a unit"),
+        ("-a shop resource add --dedicated postgres", "has no servers for teams"),
+        ("-a shop resource add --disk 5GB redis", "does not apply to Redis"),
+        ("resource resize postgres-1", "nothing to change"),
+        ("resource resize --memory 2GB postgres-1", "not found"),
+        ("resource remove-server -y postgres-1", "not found"),
+    ] {
+        let output = user.flynn(command).await;
+        assert!(output.status != 0 && output.err.contains(want), "{command}: {output:?}");
+    }
+    assert_eq!(user.flynn("resource servers --json").await.out.trim(), "[]");
+}
+
+#[tokio::test]
 async fn a_rotation_lists_copies_and_fails_if_one_stays() {
     let cluster = TestCluster::start().await;
     let (user, postgres) = (TestUser::of(&cluster), cluster.provider("postgres"));

@@ -23,6 +23,7 @@ mod cluster_key;
 mod compose;
 mod compose_builds;
 mod control_characters;
+mod database_servers;
 mod databases;
 mod deploys;
 mod doctor;

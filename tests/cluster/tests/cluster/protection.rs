@@ -104,8 +104,9 @@ fn destructive_requests_for_system_apps_are_refused() {
         let mut apps = Vec::new();
         for app in api.get_json::<Vec<Value>>("/apps").await? {
             // The controller's own tests cover the apps of database engines.
-            let is_engine =
-                ["flynn-provider", "flynn-database"].iter().any(|key| app["meta"][key].is_string());
+            let is_engine = ["flynn-provider", "flynn-database", "flynn-database-template"]
+                .iter()
+                .any(|key| app["meta"][key].is_string());
             if app["meta"]["flynn-system-app"] == "true" && !is_engine {
                 apps.push(SystemApp::read(&api, &app).await?);
             }

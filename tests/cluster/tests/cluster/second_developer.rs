@@ -161,12 +161,13 @@ async fn check_limits(developer: &Developer<'_>) -> anyhow::Result<()> {
     developer.is_refused("flynn resource add postgres", "role admin")?;
     developer.is_refused("flynn route add http bread.example.com", "role admin")?;
 
-    admin(developer.platform, &format!("quota set --team {TEAM} memory=2GB"))?;
+    // The team's database server counts with 1 GB.
+    admin(developer.platform, &format!("quota set --team {TEAM} memory=3GB"))?;
     developer.is_refused("flynn scale web=3", "memory quota")?;
     developer.run("flynn run read /proc/self/status")?;
     let is_freed = async || {
         let quota = admin(developer.platform, &format!("-a {APP} quota")).unwrap_or_default();
-        quota.lines().any(|line| line.split_whitespace().eq(["memory", "1GB", "2GB"]))
+        quota.lines().any(|line| line.split_whitespace().eq(["memory", "2GB", "3GB"]))
     };
     until("the exited job no longer counts", is_freed).await
 }

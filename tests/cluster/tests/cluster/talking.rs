@@ -230,7 +230,7 @@ async fn run_allocates_a_tty(platform: &Platform) -> anyhow::Result<()> {
 async fn psql_dump_and_restore_work(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", APP, "resource", "add", "postgres"])?;
     let env = platform.flynn(&["-a", APP, "env"])?;
-    for key in ["DATABASE_URL=postgres://", "PGHOST=leader.postgres.discoverd", "FLYNN_POSTGRES="] {
+    for key in ["DATABASE_URL=postgres://", "PGHOST=leader.db-", "FLYNN_POSTGRES=postgres-"] {
         ensure!(env.contains(key), "{key}: {env}");
     }
     let psql = |sql: &str| {

@@ -24,6 +24,7 @@ const SCHEDULES: Effect = Safe("system apps have no schedules or runs");
 const NO_BUILDS: Effect = Safe("system apps have no builds");
 const SSH: Effect = Safe("it concerns only a user's access over SSH");
 const EXPORT: Effect = Safe("the platform does not depend on what it sends out");
+const TEAM_SERVERS: Effect = Safe("the platform has no data on the servers of teams");
 const DATABASE: Effect =
     Safe("the database servers refuse it unless it loses nothing, or the loss is accepted");
 
@@ -268,6 +269,9 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ),
     ("POST", "/providers/{provider}/start", CREATES),
     ("PUT", "/volumes/{id}", Destructive(destroyed_volumes)),
+    ("PATCH", "/database-servers/{name}", TEAM_SERVERS),
+    ("DELETE", "/database-servers/{name}", TEAM_SERVERS),
+    ("POST", "/database-servers/{name}/start", TEAM_SERVERS),
     ("POST", "/databases/{service}/failover", DATABASE),
     ("POST", "/databases/{service}/alone", DATABASE),
     ("POST", "/databases/{service}/restores", CREATES),

@@ -1,0 +1,368 @@
+//! Database servers of teams: which one a database gets, how it is addressed, and its limits and deletion.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+
+use axum::extract::{Query, State};
+use axum::routing::{get, post};
+use axum::{Json, Router};
+use controller_api::{
+    META_PREVIEW_OF, Operation, OperationKind, OperationRequest, Resource, ServerKind,
+    ServerOptions, TeamServer, TeamServerChange, resource_alias,
+};
+use discoverd_api::Instance;
+use fixture::{DEADLINE, FakeHost, On, TestCluster, eventually};
+use http::HeaderMap;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+const GB: u64 = 1 << 30;
+
+/// What the providers of all servers have. They differ by the host name in a request.
+#[derive(Default)]
+struct Providers {
+    /// The server and the body of each request for a resource.
+    requests: Vec<(String, Value)>,
+    /// The server and the ID of each removed database.
+    removed: BTreeSet<(String, String)>,
+    /// The server that responses name instead of their own.
+    claimed: Option<String>,
+}
+
+type Shared = Arc<Mutex<Providers>>;
+type Selection = Query<BTreeMap<String, String>>;
+
+fn server_of(headers: &HeaderMap) -> String {
+    headers["host"].to_str().unwrap().split_once("-api.").unwrap().0.to_owned()
+}
+
+fn database(server: &str, id: &str, password: &str) -> Json<Value> {
+    let url = format!("postgres://u:{password}@leader.{server}.discoverd:5432/db");
+    Json(json!({"id": id, "env": {"FLYNN_POSTGRES": server, "DATABASE_URL": url}}))
+}
+
+fn routes(providers: Shared) -> Router {
+    let create = async |State(all): State<Shared>, headers: HeaderMap, body: String| {
+        let (mut all, server) = (all.lock(), server_of(&headers));
+        let body: Value = serde_json::from_str(&body).unwrap();
+        let new = format!("/databases/u:db{}", all.requests.len());
+        let id = body["restore"].as_str().map_or(new, str::to_owned);
+        all.removed.remove(&(server.clone(), id.clone()));
+        all.requests.push((server.clone(), body));
+        database(all.claimed.as_ref().unwrap_or(&server), &id, "first")
+    };
+    let remove = async |State(all): State<Shared>, headers: HeaderMap, Query(query): Selection| {
+        all.lock().removed.insert((server_of(&headers), query["id"].clone()));
+    };
+    let removed = async |State(all): State<Shared>, headers: HeaderMap| {
+        let (all, server) = (all.lock(), server_of(&headers));
+        let own = all.removed.iter().filter(|(holder, _)| *holder == server);
+        Json(Vec::from_iter(own.map(|(_, id)| json!({"id": id, "bytes": 7}))))
+    };
+    let rotate = async |headers: HeaderMap, Query(query): Selection| {
+        database(&server_of(&headers), &query["id"], "second")
+    };
+    Router::new()
+        .route("/databases", post(create).delete(remove))
+        .route("/databases/description", get(async || r#"{"engine":"Fake"}"#))
+        .route("/databases/prepare", post(async || ()))
+        .route("/databases/ready", get(async || ()))
+        .route("/databases/removed", get(removed))
+        .route("/databases/credentials", post(rotate))
+        .with_state(providers)
+}
+
+/// A cluster with templates of PostgreSQL 15 and 17, and the apps `shop` and `blog` of team `red` and `bank` of `blue`.
+struct World {
+    cluster: TestCluster,
+    providers: Shared,
+}
+
+impl World {
+    async fn start() -> Self {
+        let (cluster, providers) = (TestCluster::start().await, Shared::default());
+        for version in ["17", "15"] {
+            create_template(&cluster, version).await;
+        }
+        for (team, app) in [("red", "shop"), ("red", "blog"), ("blue", "bank")] {
+            cluster.team_app(team, app).await;
+        }
+        // A name in discoverd resolves to an address only, so the port is that of HTTP.
+        let [high, low]: [u8; 2] = rand::random();
+        let listener = TcpListener::bind((Ipv4Addr::new(127, high, low, 144), 80)).await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        kit_http::serve(&cluster.tasks, listener, routes(providers.clone())).unwrap();
+        let (api, discoverd) = (cluster.api(), cluster.discoverd.clone());
+        cluster.tasks.spawn_until_stop("registration", async move {
+            let mut known = BTreeSet::new();
+            loop {
+                for server in api.team_servers().await.unwrap_or_default() {
+                    let service = format!("{}-api", server.name);
+                    if known.insert(server.name) {
+                        discoverd.register(&service, Instance::new("http", &addr));
+                    }
+                }
+                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+            }
+        });
+        Self { cluster, providers }
+    }
+
+    async fn run(&self, app: &str, request: &OperationRequest) -> Operation {
+        let api = self.cluster.api();
+        let operation = api.start_operation(app, request).await.unwrap();
+        let followed = tokio::time::timeout(DEADLINE, api.follow_operation(operation, |_| {}));
+        followed.await.expect("the operation finishes in time").unwrap()
+    }
+
+    /// The new resource, or the operation's error.
+    async fn add(&self, app: &str, options: Value) -> Result<Resource, String> {
+        let options: ServerOptions = serde_json::from_value(options).unwrap();
+        let request = OperationRequest::new(OperationKind::Add, "postgres");
+        self.resource(self.run(app, &OperationRequest { options, ..request }).await).await
+    }
+
+    async fn resource(&self, done: Operation) -> Result<Resource, String> {
+        done.error.map_or(Ok(()), Err)?;
+        Ok(self.cluster.api().resource("postgres", &done.resource.unwrap()).await.unwrap())
+    }
+
+    async fn change(&self, app: &str, kind: OperationKind, resource: &Resource) -> Operation {
+        let id = resource.id.as_ref().unwrap();
+        let done = self.run(app, &OperationRequest::for_resource(kind, "postgres", id)).await;
+        assert_eq!(done.error, None);
+        done
+    }
+
+    async fn server(&self, resource: &Resource) -> TeamServer {
+        self.cluster.api().team_server(&resource.env["FLYNN_POSTGRES"]).await.unwrap()
+    }
+}
+
+async fn create_template(cluster: &TestCluster, version: &str) {
+    let name = format!("flynn-postgres-{version}");
+    let meta = json!({
+        "flynn-system-app": "true", "flynn-database-template": "true",
+        "flynn-database-provider": "postgres", "flynn-database-version": version,
+    });
+    let app = cluster.post("/apps", &json!({"name": name, "meta": meta}).to_string()).await;
+    let release = json!({
+        "app_id": app.field("id"), "artifacts": [cluster.artifact().await],
+        "env": {"SIRENIA_PROCESS": "postgres", "FLYNN_POSTGRES": name, "DATABASE_DISK": "4GB"},
+        "processes": {
+            "web": {"args": ["api"], "service": format!("{name}-api")},
+            "postgres": {"args": ["server"], "service": name, "volumes": [{"path": "/data"}]},
+        },
+    });
+    let id = cluster.post("/releases", &release.to_string()).await.field("id");
+    cluster.put(&format!("/apps/{name}/release"), &json!({"id": id}).to_string()).await.ok();
+}
+
+#[tokio::test]
+async fn each_team_gets_one_server_with_its_own_password() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let (shop, blog) = tokio::join!(world.add("shop", json!({})), world.add("blog", json!({})));
+    let (shop, blog) = (shop.unwrap(), blog.unwrap());
+    // Pushes and imports use the endpoint without an operation.
+    let bank = cluster.post("/providers/postgres/resources", r#"{"apps": ["bank"]}"#).await.ok();
+    let bank: Resource = serde_json::from_value(bank).unwrap();
+    let (red, blue) = (world.server(&shop).await, world.server(&bank).await);
+    assert_eq!(world.server(&blog).await.name, red.name);
+    assert_eq!(
+        (red.team.as_str(), red.version.as_str(), red.kind),
+        ("red", "17", ServerKind::Team)
+    );
+    assert_eq!((red.memory, red.disk, red.replicas, red.resources.len()), (GB, 4 * GB, 1, 2));
+    assert_eq!((blue.team.as_str(), api.team_servers().await.unwrap().len()), ("blue", 2));
+    assert_eq!(cluster.provider("postgres").databases(), []);
+
+    let (env, other) = (cluster.env(&red.name).await, cluster.env(&blue.name).await);
+    assert_eq!(env["FLYNN_POSTGRES"], red.name);
+    assert!(env["PGPASSWORD"].len() == 32 && env["PGPASSWORD"] != other["PGPASSWORD"]);
+    let release = cluster.release(&red.name).await;
+    assert_eq!(release["processes"]["web"]["service"], format!("{}-api", red.name));
+
+    // The team sees its server, but has no role on the app with the superuser's password.
+    let admin = cluster.user("ada", "admin", On::Team("red")).await;
+    assert_eq!(admin.api().team_servers().await.unwrap().len(), 1);
+    assert_eq!(admin.get(&format!("/apps/{}", red.name)).await.status, 404);
+    let seen = admin.get(&format!("/apps/{}/release", red.name)).await;
+    assert!(!seen.body.contains(&env["PGPASSWORD"]), "{seen:?}");
+    assert_eq!(admin.get(&format!("/database-servers/{}", blue.name)).await.status, 404);
+    assert_eq!(cluster.delete(&format!("/apps/{}", red.name)).await.status, 400);
+}
+
+#[tokio::test]
+async fn a_resource_keeps_its_host_name_and_its_server() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let added = world.add("shop", json!({"locale": "de_DE.UTF-8"})).await.unwrap();
+    let (server, id) = (world.server(&added).await.name, added.external_id.clone());
+    assert_eq!(world.providers.lock().requests[0].1["locale"], "de_DE.UTF-8");
+    let (alias, discoverd) = (resource_alias("postgres", &id), cluster.discoverd.client());
+    let url = |password| format!("postgres://u:{password}@leader.{alias}.discoverd:5432/db");
+    assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("first"));
+    let target = async || discoverd.meta(&alias).await.unwrap().unwrap().parse::<Value>().unwrap();
+    assert_eq!(target().await, json!({"service": server}));
+
+    world.change("shop", OperationKind::Rotate, &added).await;
+    assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("second"));
+    cluster.discoverd.set_meta(&alias, &json!({"service": "postgres"}));
+    api.start_team_server(&server).await.unwrap();
+    assert_eq!(target().await, json!({"service": server}));
+
+    // Another server cannot offer the database for a restore, and a live one is not offered at all.
+    let other = world.add("bank", json!({})).await.unwrap();
+    world.change("bank", OperationKind::Remove, &other).await;
+    let elsewhere = other.env["FLYNN_POSTGRES"].clone();
+    world.providers.lock().removed = [(elsewhere, id.clone())].into();
+    assert_eq!(api.removed_resources("postgres").await.unwrap(), []);
+    world.change("shop", OperationKind::Remove, &added).await;
+    let removed = api.removed_resources("postgres").await.unwrap();
+    assert_eq!(Vec::from_iter(removed.iter().map(|it| (&it.id, it.bytes))), [(&id, 7)]);
+    let request = OperationRequest::new(OperationKind::Restore, "postgres");
+    let done = world.run("blog", &OperationRequest { removed: Some(id), ..request }).await;
+    let restored = world.resource(done).await.unwrap();
+    assert_eq!(
+        (&restored.env["FLYNN_POSTGRES"], &restored.env["DATABASE_URL"]),
+        (&server, &url("first"))
+    );
+}
+
+#[tokio::test]
+async fn a_provider_cannot_claim_another_server() {
+    let world = World::start().await;
+    world.providers.lock().claimed = Some("postgres".to_owned());
+    let error = world.add("shop", json!({})).await.unwrap_err();
+    assert!(error.contains("returned a database that is not its own"), "{error}");
+    let refused =
+        world.cluster.post("/providers/postgres/resources", r#"{"apps": ["shop"]}"#).await;
+    assert!(refused.body.contains("not its own"), "{refused:?}");
+    assert_eq!(world.cluster.api().resources().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn options_choose_the_server() {
+    let world = World::start().await;
+    let cluster = &world.cluster;
+    let old = world.server(&world.add("shop", json!({"version": "15"})).await.unwrap()).await;
+    // The team's version stays the default until it has a newer server.
+    assert_eq!(world.server(&world.add("blog", json!({})).await.unwrap()).await.name, old.name);
+    let own = world.add("shop", json!({"dedicated": true, "memory": 2 * GB, "disk": 3 * GB})).await;
+    let own = world.server(&own.unwrap()).await;
+    assert_eq!((own.kind, own.version.as_str()), (ServerKind::Dedicated, "17"));
+    assert_eq!((own.memory, own.disk), (2 * GB, 3 * GB));
+    let shared = world.add("bank", json!({"server": "postgres"})).await.unwrap();
+    assert_eq!(shared.env["PGHOST"], "leader.postgres.discoverd");
+
+    for (app, options, want) in [
+        ("shop", json!({"version": "9"}), "9 is not available: use 17 or 15"),
+        ("shop", json!({"memory": 2 * GB}), "already exists with another size"),
+        ("shop", json!({"server": own.name}), "is dedicated to another database"),
+        ("bank", json!({"server": old.name}), "is not a postgres server of team blue"),
+        ("bank", json!({"replicas": 3}), "cannot be 3 with fewer hosts"),
+    ] {
+        let error = world.add(app, options).await.unwrap_err();
+        assert!(error.contains(want), "{error}");
+    }
+    let admin = cluster.user("ada", "admin", On::Team("red")).await;
+    for (provider, options, status) in [
+        ("postgres", json!({"server": "postgres"}), 403),
+        ("postgres", json!({"server": old.name, "dedicated": true}), 400),
+        ("postgres", json!({"memory": 1024}), 400),
+        ("postgres", json!({"replicas": 2}), 400),
+        ("postgres", json!({"locale": "a\nb"}), 400),
+        ("redis", json!({"version": "8"}), 400),
+        ("mysql", json!({"dedicated": true}), 400),
+    ] {
+        let body = json!({"kind": "add", "provider": provider, "options": options}).to_string();
+        assert_eq!(admin.post("/apps/shop/operations", &body).await.status, status, "{body}");
+    }
+    assert_eq!(cluster.api().team_servers().await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn replicas_follow_the_hosts_except_for_previews() {
+    let world = World::start().await;
+    let cluster = &world.cluster;
+    let single = world.server(&world.add("bank", json!({})).await.unwrap()).await;
+    for host in ["host1", "host2"] {
+        FakeHost::start_as(host, &cluster.tasks, &cluster.discoverd).await;
+    }
+    let mark = format!(
+        "UPDATE apps SET meta = jsonb_build_object('{META_PREVIEW_OF}', \
+         (SELECT id FROM apps WHERE name = 'shop')) WHERE name = 'blog'"
+    );
+    cluster.sql(&mark).await;
+    let main = world.server(&world.add("shop", json!({})).await.unwrap()).await;
+    let preview = cluster.post("/providers/postgres/resources", r#"{"apps": ["blog"]}"#).await.ok();
+    let previews = world.server(&serde_json::from_value(preview).unwrap()).await;
+    assert_eq!((main.kind, main.replicas), (ServerKind::Team, 3));
+    assert_eq!((previews.kind, previews.replicas), (ServerKind::Previews, 1));
+
+    let replicas =
+        |count| TeamServerChange { replicas: Some(count), ..TeamServerChange::default() };
+    let api = cluster.api();
+    assert_eq!(api.change_team_server(&single.name, &replicas(3)).await.unwrap().replicas, 3);
+    let refused = api.change_team_server(&main.name, &replicas(1)).await.unwrap_err();
+    assert!(refused.to_string().contains("cannot shrink"), "{refused}");
+}
+
+#[tokio::test]
+async fn servers_count_towards_quotas() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let limits = json!({"memory": 2 * GB, "database_disk": 6 * GB});
+    cluster.put("/teams/red/quota", &limits.to_string()).await.ok();
+    let server = world.server(&world.add("shop", json!({})).await.unwrap()).await.name;
+    let usage = api.quota("red").await.unwrap().usage;
+    assert_eq!((usage.apps, usage.memory, usage.database_disk), (2, GB, 4 * GB));
+    for (options, quota) in [
+        (json!({"dedicated": true}), "database disk quota"),
+        (json!({"dedicated": true, "disk": 2 * GB, "memory": 2 * GB}), "memory quota"),
+    ] {
+        let error = world.add("blog", options).await.unwrap_err();
+        assert!(error.contains(quota), "{error}");
+    }
+
+    // The restart counts from its start, so it need not run.
+    cluster.kill_worker().await;
+    let path = format!("/database-servers/{server}");
+    for (body, status) in [
+        (json!({"memory": 3 * GB}), 403),
+        (json!({"disk": 7 * GB}), 403),
+        (json!({"disk": 3 * GB}), 400),
+        (json!({"memory": 2 * GB, "disk": 6 * GB}), 200),
+    ] {
+        assert_eq!(cluster.patch(&path, &body.to_string()).await.status, status, "{body}");
+    }
+    assert!(api.team_server(&server).await.unwrap().is_restarting);
+    let usage = api.quota("red").await.unwrap().usage;
+    assert_eq!((usage.memory, usage.database_disk), (2 * GB, 6 * GB));
+}
+
+#[tokio::test]
+async fn only_a_server_without_resources_is_deleted() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let (shop, bank) = (world.add("shop", json!({})).await, world.add("bank", json!({})).await);
+    let (shop, bank) = (shop.unwrap(), bank.unwrap());
+    let (red, blue) = (world.server(&shop).await.name, world.server(&bank).await.name);
+    assert!(api.delete_team_server(&red).await.unwrap_err().is_conflict());
+    world.change("shop", OperationKind::Remove, &shop).await;
+    api.delete_team_server(&red).await.unwrap();
+    assert!(api.app(&red).await.unwrap_err().is_not_found());
+    assert_eq!(api.removed_resources("postgres").await.unwrap(), []);
+
+    // The database of an app that has left its team stays on that team's server.
+    cluster.sql("UPDATE apps SET team = 'red' WHERE name = 'bank'").await;
+    let refused = cluster.delete("/teams/blue").await;
+    assert!(refused.status == 409 && refused.body.contains(&blue), "{refused:?}");
+    world.change("bank", OperationKind::Remove, &bank).await;
+    cluster.delete("/teams/blue").await.ok();
+    assert_eq!(api.team_servers().await.unwrap(), []);
+    eventually("the server is deleted", async || api.app(&blue).await.is_err()).await;
+}
