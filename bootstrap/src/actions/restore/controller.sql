@@ -32,13 +32,14 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- The data in the backup may be from any step of an operation. Only a rotation is right whatever it is.
+-- The data in the backup may be from any step of an operation. Only a rotation is right whatever it is. A move
+-- continues too, because it may have locked its source, and copies it again unless it has switched.
 DO $$ BEGIN
     IF to_regclass('operations') IS NOT NULL THEN
         UPDATE operations SET finished_at = now(), progress = NULL, report = report || jsonb_build_object(
                 'status', 'failed', 'finished_at', now(),
                 'error', 'the cluster was restored from a backup: check the app''s resources and variables')
-            WHERE finished_at IS NULL AND request ->> 'kind' <> 'rotate';
+            WHERE finished_at IS NULL AND request ->> 'kind' NOT IN ('rotate', 'move');
     END IF;
     IF to_regclass('compose_operations') IS NOT NULL THEN
         UPDATE compose_operations SET finished_at = now(), request = NULL, progress = NULL,

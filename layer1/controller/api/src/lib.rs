@@ -77,6 +77,7 @@ mod scaling;
 mod scaling_text;
 mod schedule;
 mod service;
+mod shared_database;
 mod shared_variable;
 mod shared_volume;
 mod ssh;
@@ -245,6 +246,7 @@ pub use schedule::{
     Concurrency, META_CRON, NewRun, NewSchedule, Run, RunState, Schedule, short_id,
 };
 pub use service::{free_service_name, service_name, taken_service};
+pub use shared_database::SharedDatabase;
 pub use shared_variable::{SharedEnvChange, SharedVariable, SharedVariableUse};
 pub use shared_volume::{
     ClaimedVolumes, MAX_SHARED_VOLUMES, SharedVolume, VolumeClaim, check_volume_name,

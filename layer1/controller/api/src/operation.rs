@@ -25,6 +25,8 @@ crate::names::text_enum! {
         Fork = "fork",
         /// Switches the app to a new database with another one's data at an earlier time.
         Recover = "recover",
+        /// Moves a database to another server, with the same ID and credentials.
+        Move = "move",
     }
 }
 
@@ -44,7 +46,7 @@ pub struct OperationRequest {
     pub kind: OperationKind,
     /// The name or ID of the provider.
     pub provider: String,
-    /// The resource to attach, detach, remove or rotate, or the source of a fork.
+    /// The resource to attach, detach, remove, rotate or move, or the source of a fork.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resource: Option<ResourceId>,
     /// For `restore`: the provider's ID of the removed resource.

@@ -1,6 +1,6 @@
 //! Queries of operations, and the stored form of their progress.
 
-use controller_api::{Operation, OperationMessage, OperationRequest, Resource};
+use controller_api::{Operation, OperationMessage, OperationRequest, Resource, Timestamp};
 use kit_ids::{AppId, DeploymentId, OperationId};
 use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,8 @@ pub(crate) enum Stage {
     Provision,
     /// The new resource gets its data.
     Copy,
+    /// A moved database lets its apps in.
+    Open,
     /// The operation's app gets or loses the resource's variables.
     Deploy,
     /// The provider removes the resource.
@@ -67,8 +69,9 @@ pub(crate) struct Progress {
     pub(crate) deployment: Option<DeploymentId>,
     /// What to report if that deployment succeeds.
     pub(crate) messages: Vec<OperationMessage>,
-    /// The resource before its rotation or removal.
+    /// The resource before its rotation, removal or move.
     pub(crate) before: Option<Resource>,
+    pub(crate) moving: Option<Move>,
     /// Whether a rotation has yet to search for copies of the old password.
     pub(crate) has_unsettled_copies: bool,
     /// The database of a compose project that the operation's resource replaces, and the name of its service.
@@ -77,6 +80,19 @@ pub(crate) struct Progress {
     pub(crate) targets: Vec<Target>,
     /// Why the operation will end as failed.
     pub(crate) error: Option<String>,
+}
+
+/// A move between two servers, each given by its name or as `None` for the shared one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Move {
+    pub(crate) source: Option<String>,
+    pub(crate) target: Option<String>,
+    /// The target's password until the switch.
+    pub(crate) password: String,
+    /// The size of the source.
+    pub(crate) bytes: u64,
+    /// When the pause began. It is set for as long as the source may be locked.
+    pub(crate) locked_at: Option<Timestamp>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

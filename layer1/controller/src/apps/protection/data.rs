@@ -29,6 +29,7 @@ pub(crate) async fn check_resource_overwrite(
     db: &impl GenericClient,
     resource: &Resource,
 ) -> Result<()> {
+    crate::apps::resources::moves::refuse_during(db, resource).await?;
     for (app, _) in store::resources::users(db, &resource.external_id).await? {
         let app = store::apps::find(db, app.as_str()).await?;
         if app.is_system() {

@@ -3,17 +3,18 @@
 use std::convert::Infallible;
 
 use appliance_api::provider::ProviderClient;
-use appliance_api::transfer::{MEDIA_TYPE, Transfer, encode};
+use appliance_api::transfer::{Event, MEDIA_TYPE, Transfer, encode};
 use axum::body::Body;
 use axum::extract::Path;
 use axum::response::{IntoResponse as _, Response};
-use controller_api::{CopyRequest, Provider, Role};
-use futures_util::StreamExt as _;
+use controller_api::{CopyRequest, Provider, Resource, Role};
+use futures_util::{Stream, StreamExt as _};
 use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use kit_http::{ClientError, Query};
 
 use super::provisioning::{self, forwarded};
+use super::relay::{self, Endpoint};
 use super::rights::{self, Need};
 use super::{find_of_app, find_of_provider, is_unsupported};
 use crate::apps::protection;
@@ -108,12 +109,24 @@ pub(crate) async fn copy(
     let unknown =
         Error::field("from", format!("{from} is not a resource of provider {}", provider.name));
     let source = find_of_provider(&controller, &caller, &name, from.as_str(), READ).await;
-    let (_, Owned { resource: source, .. }) =
+    let (origin, Owned { resource: source, .. }) =
         source.map_err(|error| error.if_not_found(unknown))?;
     audit::note("from", &from);
-    let client = client(&controller, &provider).await?;
-    let transfer = client.copy(&resource.provisioned(), &source.provisioned()).await;
-    relay(provider, transfer)
+    let target = endpoint(&controller, &provider, &resource).await?;
+    if origin.url == provider.url {
+        return relay(provider, target.client.copy(&target.resource, &source.provisioned()).await);
+    }
+    let source = endpoint(&controller, &origin, &source).await?;
+    Ok(respond(provider, relay::events(source, target)))
+}
+
+/// `provider` is that of the resource's server, and must support dumps.
+pub(crate) async fn endpoint(
+    controller: &impl Backends,
+    provider: &Provider,
+    resource: &Resource,
+) -> Result<Endpoint> {
+    Ok(Endpoint { client: client(controller, provider).await?, resource: resource.provisioned() })
 }
 
 /// `POST /apps/A/resources/:id/reset`
@@ -149,8 +162,15 @@ pub(crate) async fn client(
 
 fn relay(provider: Provider, transfer: Result<Transfer, ClientError>) -> Result<Response> {
     let events = transfer.map_err(|error| forwarded(&provider, &error))?.into_events();
+    Ok(respond(provider, events))
+}
+
+fn respond(
+    provider: Provider,
+    events: impl Stream<Item = Result<Event, ClientError>> + Send + 'static,
+) -> Response {
     let frames = events.map(move |event| {
         Ok::<_, Infallible>(encode(&event.map_err(|error| forwarded(&provider, &error))))
     });
-    Ok(([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(frames)).into_response())
+    ([(CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(frames)).into_response()
 }

@@ -4,11 +4,13 @@ pub(crate) mod copies;
 pub(crate) mod dumps;
 pub(crate) mod engines;
 pub(crate) mod info;
+pub(crate) mod moves;
 pub(crate) mod operations;
 pub(crate) mod passwords;
 pub(crate) mod providers;
 pub(crate) mod provisioning;
 pub(crate) mod redis;
+pub(crate) mod relay;
 pub(crate) mod requests;
 pub(crate) mod rights;
 pub(crate) mod servers;
@@ -405,9 +407,12 @@ async fn check_attached(
     )))
 }
 
-/// Fails if a hold would stop [`delete_all_of`] halfway.
+/// Fails if a hold would stop [`delete_all_of`] halfway, or if one of the app's databases is being moved.
 pub(crate) async fn check_providers_of(controller: &Controller, app: &AppId) -> Result<()> {
     let found = store::resources::of_app(&controller.client().await?, app).await?;
+    for resource in &found {
+        moves::refuse_during(&controller.client().await?, resource).await?;
+    }
     for resource in found.iter().filter(|resource| resource.apps.len() == 1) {
         let provider = resource.provider.as_ref().map_or("", |id| id.as_str());
         let provider = store::providers::find(&controller.client().await?, provider).await?;

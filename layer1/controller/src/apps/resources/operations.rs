@@ -1,13 +1,15 @@
 //! Starts operations and reports on them. The worker carries them out, and repeats the checks of this module.
 
 use axum::extract::Path;
-use controller_api::OperationKind::{Add, Attach, Detach, Fork, Recover, Remove, Restore, Rotate};
+use controller_api::OperationKind::{
+    Add, Attach, Detach, Fork, Move, Recover, Remove, Restore, Rotate,
+};
 use controller_api::resource_variables::{self as variables, Vars};
 use controller_api::{
     App, DatabaseEngine, Operation, OperationKind, OperationRequest, OperationStatus, Provider,
     Resource, Role, Timestamp,
 };
-use kit_http::{ApiError, Json};
+use kit_http::{ApiError, Json, Query};
 use kit_ids::{OperationId, ResourceId};
 use kit_pg::GenericClient;
 use serde_json::json;
@@ -115,7 +117,7 @@ pub(crate) async fn queue(
         return Err(ApiError::rate_limited(text).with_retry(false).into());
     }
     let stage = match request.kind {
-        Add | Restore | Fork | Recover => Stage::Provision,
+        Add | Restore | Fork | Recover | Move => Stage::Provision,
         Attach | Detach | Remove => Stage::Deploy,
         Rotate => Stage::Rotate,
     };
@@ -123,7 +125,7 @@ pub(crate) async fn queue(
     let new = Unfinished { request, principal: Principal::new(caller), report, progress };
     store::operations::insert(change, &new).await?;
     let task = Task::Operation { id: new.report.id.clone() };
-    if matches!(new.request.kind, Fork | Recover) {
+    if matches!(new.request.kind, Fork | Recover | Move) {
         queue::add_copy(change, &task, app.team_name()).await?;
     } else {
         queue::add_operation(change, &task).await?;
@@ -132,17 +134,25 @@ pub(crate) async fn queue(
     Ok(new.report)
 }
 
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct ListOptions {
+    #[serde(default)]
+    moves: bool,
+}
+
 /// `GET /apps/A/operations`
 pub(crate) async fn list(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
+    Query(ListOptions { moves }): Query<ListOptions>,
 ) -> Result<Json<Vec<Operation>>> {
     let client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let (found, visible) =
         (store::operations::of_app(&client, &app).await?, caller.visible(&client).await?);
-    Ok(Json(found.into_iter().map(|operation| shown(&visible, operation)).collect()))
+    let found = found.into_iter().filter(|operation| moves || operation.kind != Move);
+    Ok(Json(found.map(|operation| shown(&visible, operation)).collect()))
 }
 
 /// `GET /apps/A/operations/:id`
@@ -178,8 +188,13 @@ pub(crate) async fn find_provider(db: &impl GenericClient, name: &str) -> Result
 fn check_fields(request: &mut OperationRequest) -> Result<()> {
     let kind = request.kind;
     let fields: [(&str, bool, &[OperationKind], bool); 9] = [
-        ("options", !request.options.is_default(), &[Add], false),
-        ("resource", request.resource.is_some(), &[Attach, Detach, Remove, Rotate, Fork], true),
+        ("options", !request.options.is_default(), &[Add, Move], false),
+        (
+            "resource",
+            request.resource.is_some(),
+            &[Attach, Detach, Remove, Rotate, Fork, Move],
+            true,
+        ),
         ("removed", request.removed.is_some(), &[Restore], true),
         ("database", request.database.is_some(), &[Recover], true),
         ("at", request.at.is_some(), &[Recover], true),
@@ -275,6 +290,11 @@ pub(crate) async fn check(
         Rotate => {
             require(Need::Owner).await?;
             super::check_rotation(db, &owned.resource).await
+        }
+        Move => {
+            require(Need::Owner).await?;
+            require_attached(&owned)?;
+            super::moves::check(db, &owned.resource, request).await
         }
         // Deployers can read the data with the credentials in their app's variables anyway.
         Fork => require(Need::User(Role::Deployer)).await,

@@ -49,6 +49,10 @@ impl Replacement {
         Self(pairs)
     }
 
+    pub(super) fn of_texts(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
+        Self(pairs.into_iter().collect())
+    }
+
     /// From the host names of services to those of others.
     pub(crate) fn of_services(pairs: impl IntoIterator<Item = (String, String)>) -> Self {
         let hosts = |(old, new): (String, String)| (old + ".discoverd", new + ".discoverd");

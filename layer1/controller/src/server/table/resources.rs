@@ -124,6 +124,7 @@ pub(super) fn rows() -> Vec<Row> {
             .admits(Work::Plan)
             .returns::<api::Operation>(),
         get("/apps/{app}/operations", App(Viewer), operations::list, "List an app's operations")
+            .query::<bool>("moves", "Include the kind `move`, which clients up to 0.4.0 cannot decode.")
             .returns::<Vec<api::Operation>>(),
         get("/apps/{app}/operations/{id}", App(Viewer), operations::get, "Get an operation")
             .note("To follow it, poll until its status is not `running`.")

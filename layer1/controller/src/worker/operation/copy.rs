@@ -8,7 +8,7 @@ use kit_http::{ClientError, encode_component};
 use super::call::{CallError, Effect};
 use super::{Failure, Next, RETRIES, Run, Step};
 use crate::apps::databases::backups;
-use crate::apps::resources::dumps;
+use crate::apps::resources::{dumps, relay, servers};
 use crate::error::Error;
 use crate::identity::auth::Caller;
 use crate::store;
@@ -46,9 +46,17 @@ impl Run<'_> {
         source: &Resource,
         target: &Resource,
     ) -> Step<Vec<String>> {
-        let client = dumps::client(self.worker, provider).await?;
-        let (source, target) = (source.provisioned(), target.provisioned());
-        let copy = async { client.copy(&target, &source).await?.finish(|_| {}).await };
+        let origin = servers::provider_of(self.worker, provider, &source.external_id).await?;
+        let located = servers::provider_of(self.worker, provider, &target.external_id).await?;
+        let source = dumps::endpoint(self.worker, &origin, source).await?;
+        let target = dumps::endpoint(self.worker, &located, target).await?;
+        let copy = async {
+            let (dumped, restore) = match origin.url == located.url {
+                true => (Vec::new(), target.client.copy(&target.resource, &source.resource).await?),
+                false => relay::upload(&source, &target).await?,
+            };
+            Ok::<_, ClientError>([dumped, restore.finish(|_| {}).await?].concat())
+        };
         self.call(async { copy.await.map_err(|error| CallError::new(provider, &error)) }).await
     }
 

@@ -185,7 +185,8 @@ impl Run<'_> {
             | OperationKind::Attach
             | OperationKind::Rotate
             | OperationKind::Fork
-            | OperationKind::Recover => {}
+            | OperationKind::Recover
+            | OperationKind::Move => {}
         }
         Box::pin(self.switch_project(change)).await
     }

@@ -7,6 +7,7 @@
 //! | attach, detach | deploy |
 //! | remove | deploy, deprovision, propagate |
 //! | rotate | rotate, propagate |
+//! | move | provision, copy, open, propagate, deprovision: see `moves` |
 //!
 //! If the new resource replaces a database of a compose project, `propagate` follows `deploy`.
 //!
@@ -21,6 +22,7 @@ pub(super) mod call;
 mod copy;
 mod deploy;
 pub(super) mod edits;
+mod moves;
 mod password_copies;
 mod propagate;
 mod provider;
@@ -136,6 +138,9 @@ impl<'a> Run<'a> {
     }
 
     async fn step(&mut self) -> Step {
+        if self.is_move() {
+            return Box::pin(self.move_step()).await;
+        }
         match self.operation.progress.stage {
             Stage::Provision => self.provision().await,
             Stage::Copy => self.copy().await,
@@ -144,6 +149,7 @@ impl<'a> Run<'a> {
             Stage::Rotate => self.rotate().await,
             Stage::Propagate => self.propagate().await,
             Stage::Undo => self.undo().await,
+            Stage::Open => Err(Error::NotFound.into()),
         }
     }
 

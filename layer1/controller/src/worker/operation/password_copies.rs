@@ -77,7 +77,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    async fn update_copies(
+    pub(super) async fn update_copies(
         &mut self,
         change: &Change<'_>,
         replacement: &Replacement,

@@ -1,6 +1,7 @@
-//! The stage in which a resource's apps follow its rotation, removal or replacement. Their deployments run concurrently.
+//! The stage in which a resource's apps follow its rotation, removal, move or replacement. Their deployments run
+//! concurrently.
 
-use controller_api::{OperationKind, Resource, Role, ScaleRequest};
+use controller_api::{DatabaseEngine, OperationKind, Resource, Role, ScaleRequest};
 use kit_ids::{AppId, DeploymentId};
 use kit_pg::GenericClient;
 
@@ -13,11 +14,12 @@ use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
-use crate::store::operations::Target;
+use crate::store::operations::{Stage, Target};
 use crate::store::scale_requests::ScaleOrigin;
 
 const INCOMPLETE: &str = "cannot deploy the new password to all apps";
 const SPLIT: &str = "cannot move all services of the project to the new database";
+const UNSETTLED: &str = "the database was moved, but not all of its apps could be deployed";
 
 impl Run<'_> {
     fn is_switch(&self) -> bool {
@@ -90,7 +92,8 @@ impl Run<'_> {
             self.add(message);
             self.mark_incomplete();
         }
-        Ok(self.commit(change, Next::Finish).await?)
+        let next = if self.is_move() { Next::Stage(Stage::Deprovision) } else { Next::Finish };
+        Ok(self.commit(change, next).await?)
     }
 
     fn mark_incomplete(&mut self) {
@@ -98,6 +101,8 @@ impl Run<'_> {
             self.operation.progress.error = Some(INCOMPLETE.to_owned());
         } else if self.is_switch() {
             self.operation.progress.error = Some(SPLIT.to_owned());
+        } else if self.is_move() {
+            self.operation.progress.error = Some(UNSETTLED.to_owned());
         }
     }
 
@@ -119,6 +124,8 @@ impl Run<'_> {
                 "has the new password"
             } else if self.is_switch() {
                 "uses the new database"
+            } else if self.is_move() {
+                "uses the new server"
             } else {
                 "no longer has its variables"
             };
@@ -131,13 +138,18 @@ impl Run<'_> {
             Err(running) => return Ok(Some(running)),
         };
         self.change_variables(change, &mut edit, &app).await?;
-        if !edit.is_changed() {
+        // MongoDB's drivers stay with the members that they have discovered, even if the URL is the same.
+        let needs_restart = self.is_move()
+            && self.operation.report.provider == DatabaseEngine::MONGODB.provider
+            && !edit.base.artifacts.is_empty();
+        if !edit.is_changed() && !needs_restart {
             self.operation.progress.targets.remove(index);
         } else if let Some(cause) = failure {
             let text = format!(
                 "The deployment of {} failed: {cause}. Its old jobs could not use the database, so they were replaced \
-                 all the same, and its current release has the new password. Check its jobs and its log.",
-                edit.app.name
+                 all the same, and its current release has the new {}. Check its jobs and its log.",
+                edit.app.name,
+                if self.is_move() { "server" } else { "password" }
             );
             self.force(change, edit).await?;
             self.add(message(text, true, Some(&app)));
@@ -161,6 +173,9 @@ impl Run<'_> {
         edit: &mut Edit,
         app: &AppId,
     ) -> Result<()> {
+        if self.is_move() {
+            return self.relocation()?.update(change, app, &mut edit.release).await;
+        }
         if let Some((old, _)) = &self.operation.progress.switched {
             let mut new = self.resource(change.tx()).await?.resource;
             edits::switch(&mut edit.release, &self.operation.report.provider, &old.env, &new.env);
@@ -202,7 +217,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A deleted app is skipped. After a rotation, an app whose deployment failed is forced next.
+    /// A deleted app is skipped. After a rotation or a move, an app whose deployment failed is forced next.
     async fn fail_target(
         &mut self,
         db: &impl GenericClient,
@@ -213,10 +228,10 @@ impl Run<'_> {
             Failure::Final(cause) => cause,
             temporary @ Failure::Temporary(..) => return Err(temporary),
         };
-        let is_rotation = self.is_rotation();
+        let (is_rotation, is_move) = (self.is_rotation(), self.is_move());
         let target = &mut self.operation.progress.targets[index];
         let app = optional(store::apps::find(db, target.app.as_str()).await)?;
-        if app.is_some() && is_rotation && target.failure.is_none() {
+        if app.is_some() && (is_rotation || is_move) && target.failure.is_none() {
             target.failure = Some(super::truncated(&cause));
             return Ok(());
         }
@@ -227,6 +242,9 @@ impl Run<'_> {
                     "{} still uses the old database: move it with `flynn resource attach --replace`.",
                     app.name
                 ),
+                false if is_move => {
+                    format!("{} still has the variables of the old server.", app.name)
+                }
                 false => left_behind(&app.name, is_rotation),
             };
             let text = format!("{state} Its deployment failed: {cause}");

@@ -191,7 +191,8 @@ impl Run<'_> {
             | OperationKind::Attach
             | OperationKind::Detach
             | OperationKind::Remove
-            | OperationKind::Rotate => Stage::Deploy,
+            | OperationKind::Rotate
+            | OperationKind::Move => Stage::Deploy,
         };
         self.operation.report.resource.clone_from(&resource.id);
         self.operation.progress.has_created = true;

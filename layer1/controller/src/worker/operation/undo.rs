@@ -15,6 +15,9 @@ use crate::store::operations::Stage;
 
 impl Run<'_> {
     pub(super) async fn give_up(&mut self, change: &Change<'_>, cause: String) -> Result<Next> {
+        if self.is_move() {
+            return Ok(self.give_up_move(&cause));
+        }
         let (stage, is_uncertain) =
             (self.operation.progress.stage, self.operation.progress.is_uncertain);
         if stage == Stage::Undo {
@@ -46,7 +49,7 @@ impl Run<'_> {
             Stage::Copy | Stage::Deploy | Stage::Deprovision => {
                 return Ok(Next::Stage(Stage::Undo));
             }
-            Stage::Provision | Stage::Rotate | Stage::Propagate | Stage::Undo => {}
+            Stage::Provision | Stage::Open | Stage::Rotate | Stage::Propagate | Stage::Undo => {}
         }
         Ok(Next::Finish)
     }

@@ -24,7 +24,7 @@ use tokio::net::TcpListener;
 use super::world::{DATA, World};
 
 /// Blocks the commit of an operation's step with the number in `stop_at`, while the test holds the lock.
-const TRAP: &str = "CREATE SEQUENCE commits; CREATE TABLE stop_at AS SELECT 0 AS number; \
+pub(super) const TRAP: &str = "CREATE SEQUENCE commits; CREATE TABLE stop_at AS SELECT 0 AS number; \
     CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
       IF nextval('commits') = (SELECT number FROM stop_at) THEN PERFORM pg_advisory_xact_lock(7); END IF; \
       RETURN NEW; END $$; \
@@ -33,7 +33,7 @@ const IS_TRAPPED: &str = "SELECT 1 FROM pg_locks JOIN pg_database ON pg_database
     WHERE datname = current_database() AND locktype = 'advisory' AND objid = 7 AND NOT granted";
 
 #[derive(Clone, Copy, Debug)]
-enum Kill {
+pub(super) enum Kill {
     BeforeCommit(u32),
     Before(Call),
     After(Call),
@@ -177,7 +177,7 @@ async fn prepare(world: &World<'_>, kind: OperationKind) -> (String, OperationRe
 }
 
 /// Returns false if the operation finished before it reached that point.
-async fn start_and_kill(
+pub(super) async fn start_and_kill(
     world: &World<'_>,
     app: &str,
     request: &OperationRequest,

@@ -2,6 +2,7 @@
 
 mod copies;
 mod interruptions;
+mod moves;
 mod offboarding;
 mod world;
 

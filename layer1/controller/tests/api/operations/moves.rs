@@ -1,0 +1,236 @@
+//! Moves between servers: what follows the database, what a failure leaves, and a worker that is killed at each step.
+
+use controller_api::OperationKind::{Move, Rotate};
+use controller_api::OperationStatus::{Complete, Failed};
+use controller_api::{OperationRequest, Resource, resource_alias};
+use fixture::{Call, FakeProvider, TestCluster};
+use kit_http::ApiError;
+use serde_json::json;
+
+use super::interruptions::{Kill, TRAP, start_and_kill};
+use super::texts;
+use super::world::{DATA, World};
+
+/// Which of the servers let the app write.
+fn writable(world: &World<'_>, servers: [&FakeProvider; 2]) -> [bool; 2] {
+    let Resource { external_id, env, .. } = &world.resource;
+    servers.map(|server| server.accepts(external_id, &env["PGPASSWORD"]))
+}
+
+fn data(world: &World<'_>, server: &FakeProvider) -> Option<Vec<u8>> {
+    let mut all = server.databases().into_iter();
+    all.find(|it| it.id == world.resource.external_id).map(|it| it.data)
+}
+
+fn moved_url(world: &World<'_>) -> String {
+    let alias = resource_alias("postgres", &world.resource.external_id);
+    world.url.replace("leader.postgres.", &format!("leader.{alias}."))
+}
+
+/// Only `target` has the database, and all apps and the record name it.
+async fn assert_moved(world: &World<'_>, source: &FakeProvider, target: &(String, FakeProvider)) {
+    assert_eq!(writable(world, [source, &target.1]), [false, true]);
+    assert_eq!(data(world, &target.1).unwrap(), DATA);
+    let removed = source.databases().into_iter().filter(|it| it.removed_at.is_some());
+    assert_eq!(removed.filter(|it| it.id == world.resource.external_id).count(), 1);
+    let (url, cluster) = (moved_url(world), world.cluster);
+    for app in [&world.owner, &world.attached, &world.copy] {
+        assert_eq!(cluster.env(app).await["DATABASE_URL"], url, "{app}");
+    }
+    let release = cluster.release(&world.owner).await;
+    assert_eq!(release["processes"]["clock"]["env"]["QUEUE_URL"], url);
+    assert_eq!(release["env"]["FLYNN_POSTGRES"], target.0);
+    assert_eq!(cluster.get(&world.path()).await.ok()["env"], release["env"]);
+}
+
+#[tokio::test]
+async fn a_database_leaves_the_shared_server_and_is_upgraded() {
+    let cluster = TestCluster::start().await;
+    let world = World::new(&cluster, "a").await;
+    let old = cluster.team_server("default", "15").await;
+    let done = world.run(&world.owner, &world.request(Move)).await;
+    assert_eq!((done.status, &done.resource), (Complete, &world.resource.id), "{done:?}");
+    assert!(texts(&done).contains("It was unavailable for"), "{done:?}");
+    assert_moved(&world, world.provider(), &old).await;
+    let removed = cluster.get("/providers/postgres/removed-resources").await;
+    assert!(
+        removed.status == 200 && !removed.body.contains(&world.resource.external_id),
+        "{removed:?}"
+    );
+
+    // Without a version, the database keeps its own.
+    let new = cluster.team_server("default", "17").await;
+    let done = world.run(&world.owner, &world.request(Move)).await;
+    assert!(done.status == Complete && texts(&done).contains("already on"), "{done:?}");
+    let mut request = world.request(Move);
+    request.options.version = Some("17".to_owned());
+    let done = world.run(&world.owner, &request).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    assert_moved(&world, &old.1, &new).await;
+
+    // Clients of 0.4.0 cannot decode the kind.
+    assert_eq!(cluster.api().operations(&world.owner).await.unwrap().len(), 3);
+    assert_eq!(cluster.get(&format!("/apps/{}/operations", world.owner)).await.ok(), json!([]));
+}
+
+#[tokio::test]
+async fn other_databases_on_the_shared_server_keep_its_name() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let other = cluster.post("/providers/postgres/resources", "{}").await.ok();
+    let (host, name) = ("leader.postgres.discoverd", &world.resource.env["PGDATABASE"]);
+    let mut env = other["env"].clone();
+    env["JDBC_URL"] = json!(format!("jdbc:postgresql://{host}/{name}?ssl=true"));
+    env["SECOND_URL"] = json!(format!("{}?pool=5", world.url));
+    cluster.app_with("both", json!({"env": env}), json!({})).await;
+    let own = json!({"DB_HOST": host, "DB_NAME": name, "OTHER": "leader.my-postgres.discoverd"});
+    cluster.app_with("custom", json!({"env": own}), json!({})).await;
+    for app in ["both", "custom"] {
+        cluster.put(&format!("{}/apps/{app}", world.path()), "").await.ok();
+    }
+    cluster.team_server("default", "17").await;
+    assert_eq!(world.run(&world.owner, &world.request(Move)).await.status, Complete);
+
+    let new =
+        format!("leader.{}.discoverd", resource_alias("postgres", &world.resource.external_id));
+    env["JDBC_URL"] = json!(format!("jdbc:postgresql://{new}/{name}?ssl=true"));
+    env["SECOND_URL"] = json!(format!("{}?pool=5", moved_url(&world)));
+    assert_eq!(json!(cluster.env("both").await), env);
+    let custom = cluster.env("custom").await;
+    assert_eq!(custom["DB_HOST"], new);
+    assert_eq!(custom["OTHER"], "leader.my-postgres.discoverd");
+}
+
+#[tokio::test]
+async fn a_failed_move_changes_nothing() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let ((_, target), source) = (cluster.team_server("default", "17").await, world.provider());
+    let before = world.snapshot().await;
+    let check = async |operation, cause: &str| {
+        let done = world.follow(operation).await;
+        assert!(done.status == Failed && done.error.as_ref().unwrap().contains(cause), "{done:?}");
+        assert_eq!(writable(&world, [source, &target]), [true, false], "{cause}");
+        assert_eq!(data(&world, &target), None, "{cause}");
+        assert_eq!(world.snapshot().await, before, "{cause}");
+    };
+    for (server, call) in [(source, Call::Lock), (source, Call::Dump), (&target, Call::Restore)] {
+        server.fail_next(call, ApiError::validation_plain("refused on purpose"));
+        check(world.start(&world.owner, &world.request(Move)).await, "on purpose").await;
+    }
+
+    let pause = target.pause_after(Call::Restore);
+    let started = world.start(&world.owner, &world.request(Move)).await;
+    pause.reached().await;
+    assert_eq!(writable(&world, [source, &target]), [false, false]);
+    let reset =
+        format!("/apps/{}/resources/{}/reset", world.owner, started.resource.as_ref().unwrap());
+    assert_eq!(cluster.post(&reset, "").await.status, 409);
+    assert_eq!(cluster.delete(&format!("/apps/{}", world.owner)).await.status, 409);
+    let rotation = world.plain_request(Rotate);
+    assert!(
+        cluster.api().start_operation(&world.owner, &rotation).await.unwrap_err().is_conflict()
+    );
+    target.set_data(&world.resource.external_id, b"other");
+    drop(pause);
+    check(started, "table data has other instead of rows").await;
+
+    target.warn("not restored: an index");
+    check(world.start(&world.owner, &world.request(Move)).await, "an index").await;
+}
+
+#[tokio::test]
+async fn invalid_moves_are_refused() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    cluster.team_server("default", "17").await;
+    let redis = cluster.post("/providers/redis/resources", r#"{"apps": ["a-owner"]}"#).await;
+    let redis = OperationRequest::for_resource(Move, "redis", &redis.field("id").parse().unwrap());
+    let mut with_locale = world.request(Move);
+    with_locale.options.locale = Some("C".to_owned());
+    for (app, request, cause) in [
+        (&world.owner, redis, "only postgres, mysql and mongodb"),
+        (&world.owner, with_locale, "keeps the database's locale"),
+        (&world.owner, OperationRequest::new(Move, "postgres"), "is required"),
+        (&world.copy, world.request(Move), "does not have resource"),
+    ] {
+        let error = cluster.api().start_operation(app, &request).await.unwrap_err().to_string();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_copy_reaches_another_server() {
+    let cluster = TestCluster::start().await;
+    let (world, other) = (World::new(&cluster, "a").await, World::new(&cluster, "b").await);
+    let (_, target) = cluster.team_server("default", "17").await;
+    assert_eq!(world.run(&world.owner, &world.request(Move)).await.status, Complete);
+    other.provider().set_data(&other.resource.external_id, b"copied");
+    let ids = [&world, &other].map(|it| it.resource.id.clone().unwrap());
+    let copy = cluster.api().copy_resource("postgres", &ids[0], &ids[1]).await.unwrap();
+    copy.finish(|_| {}).await.unwrap();
+    assert_eq!(data(&world, &target).unwrap(), b"copied");
+}
+
+#[tokio::test]
+async fn a_worker_is_killed_around_each_call() {
+    let cluster = TestCluster::start().await;
+    let target = cluster.team_server("default", "17").await;
+    let source = cluster.provider("postgres");
+    let calls = [
+        (&target.1, Call::Create),
+        (source, Call::Lock),
+        (&target.1, Call::Restore),
+        (source, Call::Checksum),
+        (&target.1, Call::Unlock),
+        (source, Call::Remove),
+    ];
+    for (number, (server, call)) in calls.into_iter().enumerate() {
+        let world = World::with_jobs(&cluster, &format!("n{number}"), [0, 0]).await;
+        let pause = server.pause_after(call);
+        let started = world.start(&world.owner, &world.request(Move)).await;
+        pause.reached().await;
+        cluster.kill_worker().await;
+        drop(pause);
+        assert_ne!(writable(&world, [source, &target.1]), [true, true], "{call:?}");
+        cluster.start_worker().await;
+        let done = world.follow(started).await;
+        assert_eq!(done.status, Complete, "{call:?}: {done:?}");
+        assert_moved(&world, source, &target).await;
+    }
+}
+
+/// A step reads everything from the database, so this also covers a kill before each call.
+#[tokio::test]
+async fn a_worker_is_killed_before_each_commit() {
+    let cluster = TestCluster::start().await;
+    let target = cluster.team_server("default", "17").await;
+    let source = cluster.provider("postgres");
+    cluster.sql(TRAP).await;
+    for is_exact in [true, false] {
+        if !is_exact {
+            target.1.warn("not restored: an index");
+        }
+        for number in 1.. {
+            let world = World::with_jobs(&cluster, &format!("{is_exact}{number}"), [0, 0]).await;
+            let (request, kill) = (world.request(Move), Kill::BeforeCommit(number));
+            let (started, was_killed) = start_and_kill(&world, &world.owner, &request, kill).await;
+            let done = world.follow(started).await;
+            assert_eq!(done.status == Complete, is_exact, "{kill:?}: {done:?}");
+            if is_exact {
+                assert_moved(&world, source, &target).await;
+            } else {
+                assert_eq!(writable(&world, [source, &target.1]), [true, false], "{kill:?}");
+                world.assert_apps_connect().await;
+            }
+            if !was_killed {
+                assert!(number > 5, "{done:?}");
+                break;
+            }
+            // The fake scheduler polls every app.
+            for app in [&world.owner, &world.attached, &world.copy] {
+                cluster.delete(&format!("/apps/{app}")).await;
+            }
+        }
+    }
+}
