@@ -5,6 +5,8 @@ pub(crate) mod fork;
 mod info;
 pub(crate) mod operation;
 pub(crate) mod postgres;
+pub(crate) mod moves;
+pub(crate) mod placement;
 mod reset;
 pub(crate) mod resource;
 pub(crate) mod servers;

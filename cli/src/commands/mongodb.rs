@@ -18,6 +18,11 @@ enum Action {
     /// Open a MongoDB shell, or run it with the given arguments
     #[command(alias = "mongo")]
     Console(Console),
+    /// Move the database to another server or major version
+    ///
+    /// By default it goes to its team's server. It is unavailable while it is copied and verified, and keeps its
+    /// credentials. After a failure it stays where it was.
+    Move(database::moves::Move),
     #[command(flatten)]
     Shared(database::Action),
 }
@@ -27,5 +32,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         Action::Console(console) => database::console(&MONGODB, console, db, context).await,
         Action::Shared(action) => database::run(&MONGODB, action, db, context).await,
+        Action::Move(args) => database::moves::run(&MONGODB, args, db, context).await,
     }
 }

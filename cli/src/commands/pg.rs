@@ -29,6 +29,11 @@ enum Action {
     Common(database::Common),
     /// Attach a new database with a copy of another app's data
     Fork(fork::Args),
+    /// Move the database to another server or major version
+    ///
+    /// By default it goes to its team's server. It is unavailable while it is copied and verified, and keeps its
+    /// credentials. After a failure it stays where it was.
+    Move(database::moves::Move),
     /// Manage the password of the app's database
     #[command(subcommand)]
     Credentials(credentials::Action),
@@ -80,6 +85,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = args.selection.db.as_deref();
     match args.action {
         Action::Common(action) => action.run(&POSTGRES, db, context).await,
+        Action::Move(args) => database::moves::run(&POSTGRES, args, db, context).await,
         Action::Fork(args) => fork::run(args, db, context).await,
         Action::Credentials(credentials::Action::Rotate(args)) => {
             credentials::rotate(&POSTGRES, db, args, context).await

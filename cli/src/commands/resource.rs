@@ -4,12 +4,14 @@ mod list;
 mod servers;
 
 use controller_api::{
-    OperationKind, OperationRequest, Resource, Role, resource_variables as variables,
+    OperationKind, OperationRequest, Resource, Role, ServerOptions, resource_variables as variables,
 };
 use kit_ids::{OperationId, ResourceId};
 use kit_terminal::Table;
 use kit_units::format_size;
 
+use crate::database::moves;
+use crate::database::placement::{Placement, Size};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::database::operation;
@@ -35,7 +37,10 @@ enum Action {
         #[command(flatten)]
         name: Name,
         #[command(flatten)]
-        options: servers::Options,
+        placement: Placement,
+        /// How a PostgreSQL database sorts text [default: en_US.UTF-8]
+        #[arg(long, value_name = "locale")]
+        locale: Option<String>,
         /// Name of the provider, such as postgres, mysql, mongodb or redis
         provider: String,
     },
@@ -90,6 +95,17 @@ enum Action {
         /// Operation ID
         id: Option<OperationId>,
     },
+    /// Move all databases of your apps from the shared servers to their teams' servers
+    ///
+    /// They are moved one at a time, and each is unavailable while it is copied. Run it again after an interruption.
+    MoveShared {
+        /// Only list the databases
+        #[arg(long)]
+        dry_run: bool,
+        /// Skip the confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// List the database servers of your teams
     Servers {
         /// Print JSON
@@ -99,7 +115,7 @@ enum Action {
     /// Change the memory, the disk or the replicas of a team's database server
     Resize {
         #[command(flatten)]
-        size: servers::Size,
+        size: Size,
         /// Name, as listed by `flynn resource servers`
         server: String,
     },
@@ -123,12 +139,14 @@ struct Name {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::run(args.json, context).await,
+        Some(Action::MoveShared { dry_run, yes }) => moves::run_all(dry_run, yes, context).await,
         Some(Action::Servers { json }) => servers::list(json, context).await,
         Some(Action::Resize { size, server }) => servers::resize(&server, size, context).await,
         Some(Action::RemoveServer { yes, server }) => servers::remove(&server, yes, context).await,
-        Some(Action::Add { name, options, provider }) => {
+        Some(Action::Add { name, placement, locale, provider }) => {
+            let options = ServerOptions { locale, ..ServerOptions::from(placement) };
             let request = OperationRequest::new(OperationKind::Add, &provider);
-            let request = OperationRequest { name: name.alias, options: options.into(), ..request };
+            let request = OperationRequest { name: name.alias, options, ..request };
             let done = operation::complete(&request, context).await?;
             operation::report(&done, "Created", " and release", context)
         }

@@ -30,7 +30,7 @@ pub(crate) async fn run(
     })?;
     let is_long = matches!(
         request.kind,
-        OperationKind::Rotate | OperationKind::Fork | OperationKind::Recover
+        OperationKind::Rotate | OperationKind::Fork | OperationKind::Recover | OperationKind::Move
     );
     if is_long && context.is_terminal() {
         context.stderr(
@@ -53,7 +53,7 @@ pub(crate) fn result(operation: &Operation) -> Result<()> {
     operation.error.as_ref().map_or(Ok(()), |error| Err(Error::msg(error)))
 }
 
-async fn follow(
+pub(crate) async fn follow(
     controller: &Controller,
     app: &str,
     operation: Operation,

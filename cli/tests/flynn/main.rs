@@ -39,6 +39,7 @@ mod invocation;
 mod log_search;
 mod metrics;
 mod mistakes;
+mod moves;
 mod operations;
 mod processes;
 mod redeploy;

@@ -1,58 +1,16 @@
-//! The database servers of teams: the options that choose one, and the commands that list and change them.
+//! The database servers of teams: the commands that list and change them.
 
 use std::time::Duration;
 
-use controller_api::{ClientError, ServerOptions, TeamServer, TeamServerChange};
+use controller_api::{ClientError, TeamServer, TeamServerChange};
 use kit_terminal::Table;
-use kit_units::{Bytes, parse_binary_size};
+use kit_units::Bytes;
 
+use crate::database::placement::Size;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-#[derive(Debug, clap::Args)]
-pub(super) struct Options {
-    /// Give the database a server of its own instead of using the team's
-    #[arg(long)]
-    dedicated: bool,
-    /// Use this server of the team, as listed by `flynn resource servers`
-    #[arg(long, value_name = "name")]
-    server: Option<String>,
-    /// Major version of the engine, such as 17
-    #[arg(long, value_name = "version")]
-    version: Option<String>,
-    #[command(flatten)]
-    size: Size,
-    /// How a PostgreSQL database sorts text [default: en_US.UTF-8]
-    #[arg(long, value_name = "locale")]
-    locale: Option<String>,
-}
-
-#[derive(Debug, clap::Args)]
-pub(super) struct Size {
-    /// Memory limit of each replica of the server, such as 2GB
-    #[arg(long, value_name = "size", value_parser = parse_size)]
-    memory: Option<u64>,
-    /// Size of each replica's volume, such as 20GB
-    #[arg(long, value_name = "size", value_parser = parse_size)]
-    disk: Option<u64>,
-    /// Number of replicas including the primary: 1 or 3
-    #[arg(long, value_name = "count")]
-    replicas: Option<u32>,
-}
-
-impl From<Options> for ServerOptions {
-    fn from(Options { dedicated, server, version, size, locale }: Options) -> Self {
-        let Size { memory, disk, replicas } = size;
-        Self { dedicated, server, version, memory, disk, replicas, locale }
-    }
-}
-
-fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let bytes = parse_binary_size(text).filter(|_| text.ends_with(char::is_alphabetic));
-    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or("expected a size with a unit, such as 2GB")
-}
 
 fn failed(error: ClientError) -> Error {
     Error::requiring("database servers for teams", error)

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::{App, Client, Resource};
+use controller_api::{App, Client, Resource, SharedDatabase};
 use futures_util::StreamExt as _;
 use kit_diagnostics::with_causes;
 use kit_ids::AppId;
@@ -40,6 +40,14 @@ pub(super) async fn observe(
         AppDatabase { name, users: users(apps, &own), cluster, restricted }
     };
     futures_util::stream::iter(started).map(observe).buffered(CONCURRENT_REQUESTS).collect().await
+}
+
+/// The databases that could move to a team's server. There are none before the update has created the templates.
+pub(super) async fn shared(controller: &Client, apps: &[App]) -> Vec<SharedDatabase> {
+    if !apps.iter().any(App::is_server_template) {
+        return Vec::new();
+    }
+    SharedDatabase::find(apps, &controller.resources().await.unwrap_or_default())
 }
 
 fn users(apps: &[App], resources: &[&Resource]) -> Vec<String> {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use controller_api::{ExpandedFormation, JobState};
+use controller_api::{ExpandedFormation, JobState, SharedDatabase};
 use discoverd_api::{Instance, ServiceMeta};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
@@ -161,6 +161,7 @@ struct ControllerResponse {
     backups: Option<Backups>,
     databases: Vec<AppDatabase>,
     versions: Vec<ServerVersion>,
+    shared_databases: Vec<SharedDatabase>,
     receivers: Vec<FailingReceiver>,
     plain_http_clients: Vec<controller_api::PlainHttpClient>,
     is_held: bool,
@@ -197,6 +198,7 @@ async fn query_controller(
         formations,
         backups: backups::observe(&client, &apps, is_continuous).await,
         databases: databases::observe(&controller, &apps, &desired).await,
+        shared_databases: databases::shared(&controller, &apps).await,
         receivers: receivers::observe(&controller, &apps).await,
         plain_http_clients: controller.plain_http_clients().await.unwrap_or_default(),
         is_held: controller.hold().await.is_ok_and(|hold| hold.held),
@@ -218,6 +220,7 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
         backups,
         databases,
         versions,
+        shared_databases,
         receivers,
         plain_http_clients,
         secrets,
@@ -228,6 +231,7 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
     report.platform.plain_http_clients = plain_http_clients;
     report.platform.app_databases = databases;
     report.platform.server_versions = versions;
+    report.platform.shared_databases = shared_databases;
     report.platform.backups = backups;
     apply_renames(report, &apps);
     report.platform.teams = apps.iter().map(|app| (app.name.clone(), app.network_team())).collect();

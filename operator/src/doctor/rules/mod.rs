@@ -19,6 +19,7 @@ mod plain_http;
 mod platform;
 mod receivers;
 mod routes;
+mod shared_databases;
 pub(super) mod store;
 mod teams;
 #[cfg(test)]
@@ -32,7 +33,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 18] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 19] = [
         hold::findings,
         hosts::findings,
         machines::findings,
@@ -44,6 +45,7 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         platform::findings,
         databases::findings,
         versions::findings,
+        shared_databases::findings,
         floating_ip::findings,
         routes::findings,
         certificates::findings,

@@ -1,0 +1,87 @@
+//! `move`: moves a database to another server, and `flynn resource move-shared` all that are on the shared servers.
+
+use controller_api::{OperationKind, OperationRequest, SharedDatabase};
+use kit_terminal::Table;
+
+use super::placement::Placement;
+use super::{Attached, Engine};
+use super::operation;
+use crate::context::Context;
+use crate::error::{Error, Result};
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Move {
+    #[command(flatten)]
+    placement: Placement,
+    /// Skip the confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(crate) async fn run(
+    engine: &Engine,
+    Move { placement, yes }: Move,
+    db: Option<&str>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let Attached { app, id, .. } = Attached::find(engine, db, context).await?;
+    let title = engine.title;
+    confirm(
+        &format!("The {title} database of {app} is unavailable while it is copied."),
+        yes,
+        context,
+    )?;
+    let request = OperationRequest::for_resource(OperationKind::Move, engine.provider, &id);
+    let request = OperationRequest { options: placement.into(), ..request };
+    operation::complete(&request, context).await.map(drop)
+}
+
+/// Moves one database at a time, which keeps each pause short.
+pub(crate) async fn run_all(dry_run: bool, yes: bool, context: &mut Context<'_>) -> Result<()> {
+    let controller = context.controller()?;
+    let all = SharedDatabase::find(&controller.apps().await?, &controller.resources().await?);
+    if all.is_empty() {
+        return context.stderr("No database of your apps is on a shared server.");
+    }
+    let mut table = Table::with_header(&["APP", "PROVIDER", "RESOURCE"]);
+    for SharedDatabase { app, provider, resource } in &all {
+        table.row([app.as_str(), *provider, resource.as_str()]);
+    }
+    context.print(&table.render())?;
+    if dry_run {
+        return context.stderr("Nothing was changed.");
+    }
+    confirm("Each database is unavailable while it is copied.", yes, context)?;
+    let mut failed = Vec::new();
+    for SharedDatabase { app, provider, resource } in &all {
+        context.stderr(format!("=====> {app} ({provider})"))?;
+        let request = OperationRequest::for_resource(OperationKind::Move, provider, resource);
+        let done = match controller.start_operation(app, &request).await {
+            Ok(started) => operation::follow(&controller, app, started, context).await?.error,
+            Err(error) if error.api().is_some() => Some(error.to_string()),
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(error) = done {
+            context.stderr(format!("error: {error}"))?;
+            failed.push(format!("{app} ({provider})"));
+        }
+    }
+    if failed.is_empty() {
+        return context.stderr(format!("Moved {} database(s).", all.len()));
+    }
+    Err(Error::msg(format!(
+        "{} of {} moves failed: {}",
+        failed.len(),
+        all.len(),
+        failed.join(", ")
+    ))
+    .hint("fix the causes above, and run the command again"))
+}
+
+fn confirm(warning: &str, yes: bool, context: &mut Context<'_>) -> Result<()> {
+    let asks = !yes && context.environment.reads_from_terminal;
+    if asks && !context.confirm(&format!("{warning} Continue?"))? {
+        return Err(Error::msg("cancelled: nothing was moved"));
+    }
+    Ok(())
+}

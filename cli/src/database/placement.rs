@@ -1,0 +1,44 @@
+//! The options that choose the server of a new or a moved database.
+
+use controller_api::ServerOptions;
+use kit_units::parse_binary_size;
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Placement {
+    /// Give the database a server of its own instead of using the team's
+    #[arg(long)]
+    dedicated: bool,
+    /// Use this server of the team, as listed by `flynn resource servers`
+    #[arg(long, value_name = "name")]
+    server: Option<String>,
+    /// Major version of the engine, such as 17
+    #[arg(long, value_name = "version")]
+    version: Option<String>,
+    #[command(flatten)]
+    size: Size,
+}
+
+#[derive(Debug, clap::Args)]
+pub(crate) struct Size {
+    /// Memory limit of each replica of the server, such as 2GB
+    #[arg(long, value_name = "size", value_parser = parse_size)]
+    pub(crate) memory: Option<u64>,
+    /// Size of each replica's volume, such as 20GB
+    #[arg(long, value_name = "size", value_parser = parse_size)]
+    pub(crate) disk: Option<u64>,
+    /// Number of replicas including the primary: 1 or 3
+    #[arg(long, value_name = "count")]
+    pub(crate) replicas: Option<u32>,
+}
+
+impl From<Placement> for ServerOptions {
+    fn from(Placement { dedicated, server, version, size }: Placement) -> Self {
+        let Size { memory, disk, replicas } = size;
+        Self { dedicated, server, version, memory, disk, replicas, locale: None }
+    }
+}
+
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let bytes = parse_binary_size(text).filter(|_| text.ends_with(char::is_alphabetic));
+    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or("expected a size with a unit, such as 2GB")
+}
