@@ -20,7 +20,8 @@ pub use history::History;
 pub use jobs::{Output, Run};
 pub use load::{Load, LoadReport};
 pub use node::{
-    Node, TIMEOUT, binaries, on_bare_host, on_host, on_host_with_disk, on_small_host, until,
+    Node, TIMEOUT, binaries, on_bare_host, on_host, on_host_with_disk, on_host_with_disk_size,
+    on_small_host, until,
 };
 pub use platform::{
     DOMAIN, Platform, on_default_platform, on_installed_platform, on_platform,

@@ -79,7 +79,16 @@ where
     F: FnOnce(Node) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    on_prepared_host(id, |node| node.host.bound_disk(DISK), test);
+    on_host_with_disk_size(id, DISK, test);
+}
+
+/// [`on_host_with_disk`] with a disk of `size`, in the syntax of truncate(1).
+pub fn on_host_with_disk_size<F, T>(id: &str, size: &str, test: F)
+where
+    F: FnOnce(Node) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    on_prepared_host(id, |node| node.host.bound_disk(size), test);
 }
 
 /// [`on_bare_host`] with the data directory on a tmpfs of `size`, in the syntax of mount(8).

@@ -1,7 +1,7 @@
 //! What is deployed, stored and restored is exact: an app with awkward files and databases is compared by checksum after
 //! a power cut, after an export and import, and after a restore of its scheduled backup on an empty host.
 
-mod awkward;
+pub(crate) mod awkward;
 mod django;
 
 use std::process::Command;

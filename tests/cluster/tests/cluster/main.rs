@@ -40,6 +40,7 @@ mod kills;
 mod layer0;
 mod maintenance;
 mod misbehaving;
+mod moves;
 mod name_service;
 mod one_job;
 mod original_client;

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
 
-use appliance_api::provider::{Provisioned, RecreateRequest};
+use appliance_api::provider::{MoveStep, Provisioned, RecreateRequest};
+use appliance_mongodb::wire::Connection;
 use kit_http::encode_component;
 use serde_json::json;
 use tokio::process::Command;
@@ -38,8 +39,25 @@ pub(crate) async fn awkward_data_survives(provider: &Provider, directory: &Path)
     };
     let archive = dump(provider, &shop).await;
 
+    // A move copies a locked database, and compares both.
+    let step = async |on: &Provisioned, step: MoveStep| {
+        provider.client.move_step(on, &step).await.unwrap()
+    };
+    let login = login(&shop);
+    let mut session = Connection::open_primary(&provider.seed, &login).await.unwrap();
+    let mut can_write = async || {
+        let delete = json!({"delete": "absent", "deletes": [{"q": {}, "limit": 1}]});
+        session.run(&login.database, delete).await.is_ok()
+    };
+    step(&shop, MoveStep::Lock).await;
+    assert!(!can_write().await);
+    let original = step(&shop, MoveStep::Checksum).await;
+    assert!(!original.differences(&step(&copy, MoveStep::Checksum).await).is_empty());
     let copied = provider.client.copy(&copy, &shop).await.unwrap().finish(|_| {}).await;
     assert_eq!(copied.unwrap(), [""; 0]);
+    assert_eq!(original.differences(&step(&copy, MoveStep::Checksum).await), [""; 0]);
+    step(&shop, MoveStep::Unlock).await;
+    assert!(can_write().await, "an open connection has not got its access back");
     check(&copy).await;
     assert_eq!(restore(provider, &shop, archive.clone()).await, Ok(Vec::new()));
     check(&shop).await;

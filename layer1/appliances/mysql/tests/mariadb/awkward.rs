@@ -9,7 +9,7 @@ use kit_tasks::Tasks;
 use crate::engine::follow;
 use crate::support::{Platform, TIMEOUT, admin, column, connect, run, server, until, volume};
 
-const COLLECTION: &str = include_str!("../../../../../tests/data/awkward/mysql.sql");
+pub(crate) const COLLECTION: &str = include_str!("../../../../../tests/data/awkward/mysql.sql");
 const FINGERPRINT: &str = include_str!("../../../../../tests/data/awkward/mysql-fingerprint.sql");
 /// The objects of the collection that cannot be created again.
 const STALE: [&str; 4] = [
@@ -37,7 +37,7 @@ fn console(resource: &Provisioned, script: &str) -> (String, String) {
     (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap())
 }
 
-fn query(resource: &Provisioned, script: &str) -> String {
+pub(crate) fn query(resource: &Provisioned, script: &str) -> String {
     let (output, errors) = console(resource, script);
     assert_eq!(errors, "");
     output

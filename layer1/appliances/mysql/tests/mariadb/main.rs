@@ -4,6 +4,7 @@
 mod awkward;
 mod dumps;
 mod engine;
+mod moves;
 mod newer;
 mod resources;
 mod revocation;

@@ -31,7 +31,7 @@ async fn output(command: &mut Command) -> Vec<u8> {
     output.stdout
 }
 
-async fn psql(resource: &Provisioned, script: &str) -> String {
+pub(crate) async fn psql(resource: &Provisioned, script: &str) -> String {
     let (url, file) =
         (&resource.env["DATABASE_URL"], format!("../../../tests/data/awkward/{script}"));
     String::from_utf8(output(Command::new("psql").args(["-X", "-f", &file, url])).await).unwrap()

@@ -10,6 +10,7 @@ mod engine;
 mod full_disk;
 mod load;
 mod long_queries;
+mod moves;
 mod replicas;
 mod restore;
 mod revocation;

@@ -38,7 +38,7 @@ pub(super) async fn fingerprint(platform: &Platform, app: &str) -> anyhow::Resul
 }
 
 /// A fingerprint without what PostgreSQL's crash recovery changes: it advances sequences and empties unlogged tables.
-pub(super) fn durable(fingerprint: &str) -> String {
+pub(crate) fn durable(fingerprint: &str) -> String {
     let names = ["accounts_id_seq", "accounts_number_seq", "falling", "wide"];
     let prefixes = names.map(|name| format!("row|public.{name}|"));
     let is_durable = |line: &&str| !prefixes.iter().any(|prefix| line.starts_with(prefix));
@@ -46,7 +46,7 @@ pub(super) fn durable(fingerprint: &str) -> String {
 }
 
 /// Fails with the lines that differ.
-pub(super) fn ensure_equal(found: &str, expected: &str) -> anyhow::Result<()> {
+pub(crate) fn ensure_equal(found: &str, expected: &str) -> anyhow::Result<()> {
     let only_in = |text: &str, other: &str| {
         let lines = text.lines().filter(|line| !other.lines().any(|it| it == *line));
         lines.collect::<Vec<_>>().join("\n")
@@ -60,7 +60,12 @@ pub(super) fn ensure_equal(found: &str, expected: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn run(platform: &Platform, app: &str, console: &[&str], script: &str) -> anyhow::Result<String> {
+pub(crate) fn run(
+    platform: &Platform,
+    app: &str,
+    console: &[&str],
+    script: &str,
+) -> anyhow::Result<String> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../data/awkward").join(script);
     let mut command = platform.flynn_command(&[&["-a", app], console].concat())?;
     let done = command.stdin(File::open(path).context(script.to_owned())?).output()?;
