@@ -55,7 +55,8 @@ impl Side {
     fn error(&self, error: &ClientError) -> CallError {
         let mut failed = CallError::new(&self.provider, error);
         if is_unsupported(error) {
-            failed.cause += ". If the cluster is being updated, try again afterwards";
+            failed.cause +=
+                ". If its server is not updated yet, run `flynn-host update --restart-database`";
         }
         failed
     }

@@ -68,8 +68,16 @@ async fn a_database_leaves_the_shared_server_and_is_upgraded() {
     assert_eq!(done.status, Complete, "{done:?}");
     assert_moved(&world, &old.1, &new).await;
 
+    // The database follows its owner to another team.
+    cluster.post("/teams", r#"{"name": "blue"}"#).await.ok();
+    let other = cluster.team_server("blue", "17").await;
+    cluster.sql("UPDATE apps SET team = 'blue' WHERE name = 'a-owner'").await;
+    let done = world.run(&world.owner, &world.request(Move)).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    assert_moved(&world, &new.1, &other).await;
+
     // Clients of 0.4.0 cannot decode the kind.
-    assert_eq!(cluster.api().operations(&world.owner).await.unwrap().len(), 3);
+    assert_eq!(cluster.api().operations(&world.owner).await.unwrap().len(), 4);
     assert_eq!(cluster.get(&format!("/apps/{}/operations", world.owner)).await.ok(), json!([]));
 }
 
