@@ -31,6 +31,7 @@ pub(super) fn resolve(zone: &Zone, asker: &Asker, name: &Name) -> Option<Target>
         return Some(Target::Addresses(Vec::new()));
     };
     Some(if let Some(service) = name::read(&host) {
+        let service = zone.without_alias(service);
         let endpoints = zone.find(&service, Some(asker)).into_iter().flat_map(|it| it.endpoints);
         Target::Addresses(endpoints.filter_map(|endpoint| endpoint.ip).collect())
     } else if let Some((_, routers)) = zone.router(&host) {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use axum::extract::State;
 use discoverd::{ClusterDomain, Config, DnsConfig};
-use discoverd_api::{Instance, ServiceConfig};
+use discoverd_api::{Instance, ServiceConfig, ServiceMeta};
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use host_api::{
@@ -151,7 +151,12 @@ async fn host_aliases_resolve_like_their_targets() {
     world.register("postgres", "192.0.2.1", &[]).await;
     world.register("bank-web", "192.0.2.2", &[(INSTANCE_TEAM, "bank")]).await;
     world.member("192.0.2.3", "default", SHOP, "db,queue").await;
+    let (client, alias) = (&world.server.client, "db-0f0e0d0c111142228333abcdefabcdef");
+    client.ensure_service(alias, ServiceConfig::default()).await.unwrap();
+    let meta = ServiceMeta::create(&json!({"service": "postgres"})).unwrap();
+    client.set_meta(alias, &meta).await.unwrap();
     let cases = [
+        ("managed", json!(format!("leader.{alias}.discoverd")), "192.0.2.1"),
         ("db", json!("leader.postgres.discoverd"), "192.0.2.1"),
         ("bank", json!("bank-web.discoverd"), "NXDOMAIN"),
         ("address", json!("192.0.2.9"), "192.0.2.9"),
