@@ -63,6 +63,13 @@ impl DatabaseEngine {
         Self::ALL.into_iter().find(|engine| engine.provider == provider)
     }
 
+    /// The engine whose provider sets this variable to the server of a database, which other databases may share.
+    pub fn of_server_variable(name: &str) -> Option<Self> {
+        [(Self::POSTGRES, "PGHOST"), (Self::MYSQL, "MYSQL_HOST"), (Self::MONGODB, "MONGO_HOST")]
+            .into_iter()
+            .find_map(|(engine, host)| [engine.marker, host].contains(&name).then_some(engine))
+    }
+
     /// What identifies the database that these variables describe.
     pub fn id<'a>(&self, vars: &'a Vars) -> Option<&'a str> {
         vars.get(self.id_variable).map(String::as_str).filter(|id| !id.is_empty())

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use appliance_api::provider::LOCALE_VARIABLE;
+
 use crate::resource_variables::{Vars, url_variables};
 use crate::variables::environments;
 use crate::{DatabaseEngine, Release, Resource, Variable, files, references};
@@ -37,7 +39,7 @@ fn is_id(text: &str) -> bool {
 /// the database's name, if there is one.
 fn other_variables(engine: DatabaseEngine) -> &'static [&'static str] {
     match engine {
-        DatabaseEngine::POSTGRES => &["PGDATABASE", "PGHOST"],
+        DatabaseEngine::POSTGRES => &["PGDATABASE", "PGHOST", LOCALE_VARIABLE],
         DatabaseEngine::MYSQL => &["MYSQL_DATABASE", "MYSQL_HOST", "MYSQL_PORT", "MYSQL_PASSWORD"],
         DatabaseEngine::MONGODB => &["MONGO_DATABASE", "MONGO_HOST"],
         _ => &["REDIS_HOST", "REDIS_PORT"],

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::Resource;
+use crate::{DatabaseEngine, Resource};
 
 pub type Vars = BTreeMap<String, String>;
 
@@ -155,17 +155,29 @@ pub fn refer_to(env: &Vars, name: &str) -> bool {
 }
 
 /// Makes the variables that refer to one resource refer to another: URLs, then the names and passwords in any text.
+/// Another database on the same server keeps that server.
 pub fn replace_copies(env: &mut Vars, old: &Vars, new: &Vars) {
+    let before = env.clone();
     let pairs = || old.iter().filter_map(|(key, old)| Some((key, old, new.get(key)?)));
     for (key, value) in env.iter_mut() {
+        let is_other = |engine: &DatabaseEngine, text: &str| {
+            ![old, new].iter().any(|vars| engine.id(vars).is_some_and(|id| text.contains(id)))
+        };
+        let engine = DatabaseEngine::of_server_variable(key);
+        if engine.is_some_and(|it| it.id(&before).is_some_and(|id| is_other(&it, id))) {
+            continue;
+        }
         let same =
             pairs().find(|(own, old, _)| *old == value && (*own == key || is_url_variable(own)));
         if let Some((_, _, new)) = same {
             value.clone_from(new);
             continue;
         }
-        for (_, old, new) in pairs().filter(|(_, old, _)| old.len() >= MIN_GENERATED_LENGTH) {
-            *value = value.replace(old, new);
+        for (own, old, new) in pairs().filter(|(_, old, _)| old.len() >= MIN_GENERATED_LENGTH) {
+            let engine = DatabaseEngine::of_server_variable(own);
+            if !engine.is_some_and(|it| password_in(value).is_some() && is_other(&it, value)) {
+                *value = value.replace(old, new);
+            }
         }
     }
 }

@@ -208,6 +208,9 @@ async fn a_resource_keeps_its_host_name_and_its_server() {
     let target = async || discoverd.meta(&alias).await.unwrap().unwrap().parse::<Value>().unwrap();
     assert_eq!(target().await, json!({"service": server}));
 
+    let tools = cluster.get(&format!("/apps/shop/database-tools/{alias}")).await.ok();
+    assert_eq!(tools["id"], cluster.release(&server).await["id"]);
+
     world.change("shop", OperationKind::Rotate, &added).await;
     assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("second"));
     cluster.discoverd.set_meta(&alias, &json!({"service": "postgres"}));

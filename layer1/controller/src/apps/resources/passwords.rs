@@ -22,6 +22,13 @@ fn ends_in_label(text: &str) -> bool {
     }
 }
 
+/// The part `PASSWORD@HOST` of a URL with a generated password.
+fn login_in(url: &str) -> Option<String> {
+    let password = password_in(url).filter(|it| it.len() >= MIN_GENERATED_LENGTH)?;
+    let host = url.split_once('@')?.1.split([':', '/', '?']).next()?;
+    Some(format!("{password}@{host}"))
+}
+
 /// Pairs of an old text and a new one. It has no `Debug`, because they are secrets.
 #[derive(Clone)]
 pub(crate) struct Replacement(Vec<(String, String)>);
@@ -42,8 +49,10 @@ impl Replacement {
         let Some(new) = new else { return Self::erasing(old) };
         let pairs = old.iter().filter(|(_, old)| old.len() >= MIN_GENERATED_LENGTH);
         let pairs = pairs.filter_map(|(name, old)| Some((old.clone(), new.get(name)?.clone())));
-        let mut pairs =
-            Vec::from_iter(pairs.filter(|(old, new)| old != new).chain(Self::new(old, new).0));
+        let logins =
+            old.iter().filter_map(|(name, url)| login_in(url).zip(login_in(new.get(name)?)));
+        let pairs = pairs.chain(logins).filter(|(old, new)| old != new);
+        let mut pairs = Vec::from_iter(pairs.chain(Self::new(old, new).0));
         // A URL contains the other values.
         pairs.sort_by_key(|(old, _)| std::cmp::Reverse(old.len()));
         Self(pairs)
@@ -71,7 +80,12 @@ impl Replacement {
         let mut is_changed = false;
         for (old, new) in &self.0 {
             // A host name may be the end of another one.
-            let is_part = |at: usize| old.ends_with(".discoverd") && ends_in_label(&text[..at]);
+            // In a URL, a server's name changes only with the password, because other databases may be on that server.
+            let is_part = |at: usize| {
+                let is_in_url = old.starts_with("leader.") && text[..at].ends_with('@');
+                old.ends_with(".discoverd")
+                    && (is_in_url || (!old.contains('@') && ends_in_label(&text[..at])))
+            };
             let found = Vec::from_iter(
                 text.match_indices(old.as_str()).map(|(at, _)| at).filter(|at| !is_part(*at)),
             );
@@ -98,7 +112,18 @@ impl Replacement {
     pub(crate) fn in_release(&self, release: &mut Release) -> Vec<String> {
         let mut places = Vec::new();
         let variables = Variable::all(release).map(|(name, value)| (name, value.to_owned()));
-        for (variable, mut value) in Vec::from_iter(variables) {
+        let mut variables = Vec::from_iter(variables);
+        // The variables with the server of the default database change only with that database.
+        variables.retain(|(variable, value)| {
+            let engine = DatabaseEngine::of_server_variable(&variable.name).filter(|engine| {
+                let names_server = variable.name == engine.marker || value.starts_with("leader.");
+                names_server && self.0.iter().any(|(old, _)| old == value)
+            });
+            let id = engine
+                .and_then(|it| Variable::new(&variable.process_type, it.id_variable).get(release));
+            id.is_none_or(|id| self.in_text(&mut id.to_owned()))
+        });
+        for (variable, mut value) in variables {
             if self.in_text(&mut value) {
                 variable.set(release, Some(value));
                 places.push(format!("variable {variable}"));

@@ -34,6 +34,8 @@ pub(crate) async fn database_tools(
 ) -> Result<Json<Release>> {
     let client = controller.client().await?;
     store::apps::find(&client, &app).await?;
+    // A client that has only a database's URL sends the service in its host name.
+    let servers = crate::apps::resources::servers::behind_alias(&client, servers).await?;
     let servers = store::apps::find(&client, &servers).await?;
     let release =
         servers.release.as_ref().filter(|_| crate::apps::releases::has_console_image(&servers));

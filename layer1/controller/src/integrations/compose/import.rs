@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use axum::extract::Path;
 use controller_api::resource_variables::Vars;
 use controller_api::{
-    ComposeDefinition, ComposeImport, ComposeImportStart, ComposeOperation, ComposeProject, Group,
-    NewGroup, Role,
+    ComposeDefinition, ComposeImport, ComposeImportStart, ComposeOperation, ComposeProject,
+    DatabaseEngine, Group, NewGroup, Role,
 };
 use kit_http::{ApiError, Json};
 
@@ -111,8 +111,14 @@ async fn leave_originals(
         for new in store::resources::of_app(change.tx(), &member.id).await? {
             let id = store::rows::text_of(new.id.as_ref()).unwrap_or_default();
             let Some(mut old) = originals.get(&id).cloned() else { continue };
-            // Generated values have fixed lengths. A client's other values could make the texts grow without bound.
-            old.retain(|name, value| new.env.get(name).is_some_and(|it| it.len() == value.len()));
+            // Generated values have fixed lengths, except for the shorter host names of shared servers. A client's other
+            // values could make the texts grow without bound.
+            let shared = DatabaseEngine::ALL.iter().filter_map(|engine| engine.service);
+            let shared = Vec::from_iter(shared.map(|name| format!("leader.{name}.discoverd")));
+            old.retain(|name, value| {
+                let is_shared = shared.iter().any(|host| value.contains(host));
+                new.env.get(name).is_some_and(|it| it.len() <= value.len() || is_shared)
+            });
             pairs.insert(id, (old, new.env));
         }
     }

@@ -68,6 +68,31 @@ fn copies_of_a_url_follow_the_new_database() {
 }
 
 #[test]
+fn another_database_on_the_same_server_keeps_its_host() {
+    let url = |id: &str, host: &str| format!("postgres://{}:pw@{host}/db", id.repeat(32));
+    let resource = |id: &str, server: &str| {
+        let (user, host) = (id.repeat(32), format!("leader.{server}.discoverd"));
+        vars(&format!(
+            "FLYNN_POSTGRES={server} PGHOST={host} PGUSER={user} DATABASE_URL={}",
+            url(id, &host)
+        ))
+    };
+    let (default, named) = (resource("a", "postgres"), resource("b", "postgres"));
+    let with_named = |mut env: Vars, named: &Vars| {
+        env.insert("REPORTS_URL".to_owned(), format!("{}?sslmode=require", named["DATABASE_URL"]));
+        env
+    };
+    let new = resource("c", "team-server");
+    for (old, want) in
+        [(&named, with_named(default.clone(), &new)), (&default, with_named(new.clone(), &named))]
+    {
+        let mut env = with_named(default.clone(), &named);
+        replace_copies(&mut env, old, &new);
+        assert_eq!(env, want);
+    }
+}
+
+#[test]
 fn removing_one_database_keeps_the_variables_of_the_other() {
     let (first, second) = (database("a"), database("b"));
     let mut both = first.env.clone();

@@ -23,7 +23,7 @@ use kit_pg::GenericClient;
 use serde_json::Value;
 
 pub(crate) use self::cleanup::{delete, keep_tidy};
-pub(crate) use self::names::publish;
+pub(crate) use self::names::{behind_alias, publish};
 pub(crate) use self::options::{check_options, configure, options_like};
 pub(crate) use self::selection::{select, select_former};
 use super::engines;

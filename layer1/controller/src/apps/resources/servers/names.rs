@@ -8,6 +8,7 @@ use std::time::Duration;
 use controller_api::{Resource, resource_alias};
 use discoverd_api::{Client as Discoverd, DiscoverdError, ServiceConfig, ServiceMeta};
 use kit_http::{ApiError, ErrorCode};
+use kit_pg::GenericClient;
 use serde::{Deserialize, Serialize};
 
 use super::has_own_providers;
@@ -22,6 +23,16 @@ const REMOVAL_PERIOD: Duration = Duration::from_secs(24 * 3600);
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Alias {
     service: String,
+}
+
+/// The server of the resource whose host name has this service. Any other name is returned unchanged.
+pub(crate) async fn behind_alias(db: &impl GenericClient, service: String) -> Result<String> {
+    if !host_api::is_database_alias(&service) {
+        return Ok(service);
+    }
+    let mut all = store::team_servers::placed(db, None).await?.into_iter();
+    let found = all.find(|it| resource_alias(&it.provider, &it.external_id) == service);
+    Ok(found.map_or(service, |it| it.server))
 }
 
 /// Makes the host name of a stored resource resolve to its current server. It does nothing for a shared server.
