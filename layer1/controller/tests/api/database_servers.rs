@@ -369,3 +369,27 @@ async fn only_a_server_without_resources_is_deleted() {
     assert_eq!(api.team_servers().await.unwrap(), []);
     eventually("the server is deleted", async || api.app(&blue).await.is_err()).await;
 }
+
+#[tokio::test]
+async fn a_server_is_deleted_when_its_removed_databases_have_expired() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let mut names = Vec::new();
+    for is_removed in [false, true, true] {
+        let added = world.add("shop", json!({"dedicated": true})).await.unwrap();
+        names.push(world.server(&added).await.name);
+        if is_removed {
+            world.change("shop", OperationKind::Remove, &added).await;
+        }
+    }
+    let expired = names.pop().unwrap();
+    world.providers.lock().removed.retain(|(server, _)| *server != expired);
+    cluster.sql("UPDATE apps SET updated_at = now() - interval '2 hours'").await;
+    // A controller checks all servers when it starts, the oldest first.
+    let mut config = fixture::server::config(&cluster.database);
+    config.discoverd = Some(cluster.discoverd.client());
+    let _second = controller::start(config, &cluster.tasks).await.unwrap();
+    eventually("the server is deleted", async || api.team_server(&expired).await.is_err()).await;
+    let left = api.team_servers().await.unwrap();
+    assert_eq!(Vec::from_iter(left.into_iter().map(|server| server.name)), names);
+}

@@ -149,6 +149,31 @@ async fn replaced_data_is_kept_and_the_rest_is_untouched() {
 }
 
 #[tokio::test]
+async fn a_database_from_the_shared_server_is_restored_on_its_teams() {
+    let world = World::start().await;
+    world.shop("shop", &["postgres"]).await;
+    let (api, name) = (world.api(), Some("SECOND".to_owned()));
+    let add = OperationRequest { name, ..OperationRequest::new(OperationKind::Add, "postgres") };
+    let added = api.start_operation("shop", &add).await.unwrap();
+    let second = api.follow_operation(added, |_| {}).await.unwrap().resource.unwrap();
+    let external_id = api.resource("postgres", &second).await.unwrap().external_id;
+    world.provider("postgres").set_data(&external_id, b"second");
+    world.back_up().await;
+    let mut before = world.env("shop").await;
+
+    let (_, server) = world.team_server("sales", "17").await;
+    world.restore(&replace("shop", &[second.as_str()])).await;
+    let (mut after, restored) = (world.env("shop").await, server.databases().remove(0));
+    assert_eq!(restored.data, b"second");
+    let alias = controller_api::resource_alias("postgres", &restored.id);
+    let login = format!("{}@leader.{alias}.discoverd:", restored.password);
+    assert_has(&after.remove("SECOND_URL").unwrap(), &login);
+    // The default database is still on the shared server.
+    before.remove("SECOND_URL");
+    assert_eq!(after, before);
+}
+
+#[tokio::test]
 async fn no_text_of_a_copy_opens_a_database_of_the_original() {
     let world = World::start().await;
     world.shop("shop", &["postgres", "mysql"]).await;
