@@ -3,10 +3,10 @@
 pub(crate) mod credentials;
 pub(crate) mod fork;
 mod info;
-pub(crate) mod operation;
-pub(crate) mod postgres;
 pub(crate) mod moves;
+pub(crate) mod operation;
 pub(crate) mod placement;
+pub(crate) mod postgres;
 mod reset;
 pub(crate) mod resource;
 pub(crate) mod servers;

@@ -10,11 +10,11 @@ use kit_ids::{OperationId, ResourceId};
 use kit_terminal::Table;
 use kit_units::format_size;
 
-use crate::database::moves;
-use crate::database::placement::{Placement, Size};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::database::moves;
 use crate::database::operation;
+use crate::database::placement::{Placement, Size};
 use crate::database::resource::{explain_unknown_provider, id_of, required_id};
 use crate::error::{Error, Result};
 use crate::render::ago;

@@ -3,9 +3,9 @@
 use controller_api::{OperationKind, OperationRequest, SharedDatabase};
 use kit_terminal::Table;
 
+use super::operation;
 use super::placement::Placement;
 use super::{Attached, Engine};
-use super::operation;
 use crate::context::Context;
 use crate::error::{Error, Result};
 

@@ -6,8 +6,8 @@ use controller_api::{ClientError, TeamServer, TeamServerChange};
 use kit_terminal::Table;
 use kit_units::Bytes;
 
-use crate::database::placement::Size;
 use crate::context::Context;
+use crate::database::placement::Size;
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
