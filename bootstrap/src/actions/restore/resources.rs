@@ -219,14 +219,17 @@ impl Engine {
         resource: &Provisioned,
         entry: &ResourceEntry,
     ) -> Result<Option<String>, ActionError> {
-        if entry.role_settings.is_empty() {
+        if entry.role_settings.is_empty() && !entry.has_read_only_login {
             return Ok(None);
         }
         let settings = entry.role_settings.clone().into_iter();
         let settings =
             settings.map(|(name, value)| Setting { scope: SettingScope::Role, name, value });
-        let step =
-            MoveStep::Finish(Inventory { settings: settings.collect(), ..Inventory::default() });
+        let step = MoveStep::Finish(Inventory {
+            settings: settings.collect(),
+            has_read_only_login: entry.has_read_only_login,
+            ..Inventory::default()
+        });
         match self.client.move_step(resource, &step).await {
             Ok(_) => Ok(None),
             Err(error) if error.api_code() == Some(kit_http::ErrorCode::Validation) => {

@@ -1,5 +1,6 @@
 //! The API of a provider, which creates and removes resources for apps.
 
+mod activity;
 mod builtin;
 mod client;
 mod moves;
@@ -11,6 +12,7 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::activity::{ClosedSessions, DatabaseLogin, DatabaseSession, LoginRequest, SlowQuery};
 pub use self::client::ProviderClient;
 pub use self::moves::{Inventory, MoveStep, Setting, SettingScope};
 use crate::{Timestamp, is_default, nullable};
@@ -188,4 +190,15 @@ pub struct Connections {
     pub limit: Option<u64>,
     /// Whether the limit applies to all resources of the engine together.
     pub is_limit_shared: bool,
+}
+
+impl Connections {
+    /// Why the resource refuses new connections. `command` is its engine's command in `flynn`.
+    pub fn problem(self, command: &str) -> Option<String> {
+        let limit = self.limit.filter(|limit| self.open >= *limit)?;
+        Some(format!(
+            "all {limit} connections are in use, so new ones are refused: list them with flynn {command} ps, and close \
+             them with flynn {command} kill"
+        ))
+    }
 }

@@ -10,6 +10,7 @@ mod moves;
 mod reset;
 mod restore;
 mod rotation;
+mod sessions;
 mod source;
 
 use std::path::Path;
@@ -18,9 +19,9 @@ use std::time::{Duration, Instant};
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, Description, DirectoryFormat, Inventory, MoveStep,
-    Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret,
-    failure,
+    ApiError, Connections, Creation, Database, DatabaseSession, Description, DirectoryFormat,
+    Inventory, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage,
+    Result, Secret, failure,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -298,6 +299,14 @@ impl Provider for MongoDb {
             connections: Some(connections(&mut admin, &database).await?),
             ..ResourceUsage::default()
         })
+    }
+
+    async fn sessions(&self, resource: &Provisioned) -> Result<Vec<DatabaseSession>> {
+        self.list_operations(resource).await
+    }
+
+    async fn close_sessions(&self, resource: &Provisioned, session: Option<&str>) -> Result<usize> {
+        self.kill_operations(resource, session).await
     }
 
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {

@@ -10,6 +10,7 @@ mod reset;
 mod rewrite;
 mod rotation;
 mod script;
+mod sessions;
 mod swap;
 mod tables;
 mod warnings;
@@ -19,8 +20,9 @@ use std::time::Duration;
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, Description, Inventory, MoveStep, Output, Progress,
-    Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret, failure,
+    ApiError, Connections, Creation, Database, DatabaseSession, Description, Inventory, MoveStep,
+    Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret,
+    failure,
 };
 use kit_tasks::{Running, Tasks};
 
@@ -246,17 +248,26 @@ impl Provider for Databases {
             (row.at(3) == "1")
                 .then(|| format!("a restore is replacing the tables; {}", swap::WAY_OUT))
         };
+        let connections = Connections {
+            open: row.at(4).parse().unwrap_or(0),
+            limit: row.at(5).parse().ok().filter(|limit| *limit > 0),
+            is_limit_shared: false,
+        };
         Ok(ResourceUsage {
             bytes: row.at(1).parse().unwrap_or(0),
-            problem,
+            problem: problem.or_else(|| connections.problem("mysql")),
             version: row.at(2).split('-').next().unwrap_or_default().to_owned(),
-            connections: Some(Connections {
-                open: row.at(4).parse().unwrap_or(0),
-                limit: row.at(5).parse().ok().filter(|limit| *limit > 0),
-                is_limit_shared: false,
-            }),
+            connections: Some(connections),
             ..ResourceUsage::default()
         })
+    }
+
+    async fn sessions(&self, resource: &Provisioned) -> Result<Vec<DatabaseSession>> {
+        self.list_sessions(&resource.id).await
+    }
+
+    async fn close_sessions(&self, resource: &Provisioned, session: Option<&str>) -> Result<usize> {
+        self.kill_sessions(&resource.id, session).await
     }
 
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {

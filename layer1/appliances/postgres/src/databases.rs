@@ -141,15 +141,16 @@ pub(crate) async fn usage(client: &Client, name: &str) -> Result<ResourceUsage, 
                   drop or truncate tables from flynn -a SERVER pg psql";
     let problem =
         row.get::<_, bool>(1).then(|| if row.get(2) { closed } else { stopped }.to_owned());
+    let connections = Connections {
+        open: row.get::<_, i64>(4).unsigned_abs(),
+        limit: row.get::<_, i32>(5).try_into().ok(),
+        is_limit_shared: false,
+    };
     Ok(ResourceUsage {
         bytes: row.try_get(0).unwrap_or(0),
-        problem,
+        problem: problem.or_else(|| connections.problem("pg")),
         version: row.get(3),
-        connections: Some(Connections {
-            open: row.get::<_, i64>(4).unsigned_abs(),
-            limit: row.get::<_, i32>(5).try_into().ok(),
-            is_limit_shared: false,
-        }),
+        connections: Some(connections),
         ..ResourceUsage::default()
     })
 }

@@ -81,6 +81,9 @@ pub(crate) async fn replace(
         swap(target, &client, name).await.map(|()| warnings)
     };
     let restored = restored.await;
+    if restored.is_ok() {
+        crate::logins::refresh_reader(target, database).await;
+    }
     if let Err(error) = drop_copies(target, &client, name).await {
         tracing::warn!(%error, "cannot drop a temporary database, retrying later");
     }

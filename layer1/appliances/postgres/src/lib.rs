@@ -5,6 +5,7 @@
 //! [`backup::start`] archives and restores them. What a cluster does when a peer fails is decided by `sirenia` and
 //! carried out by `appliance-driver`, for which [`engine::Postgres`] runs the server.
 
+mod activity;
 pub mod backup;
 mod certificate;
 mod data;
@@ -16,6 +17,7 @@ mod environment;
 mod extensions;
 pub mod load;
 mod locale;
+mod logins;
 mod moves;
 mod orphans;
 pub mod peer;

@@ -14,6 +14,7 @@ use tokio_postgres::Client;
 
 use crate::databases::{TIMEOUT, connect, force, order, rows};
 use crate::load::{Target, describe};
+use crate::logins;
 use crate::revocation::{end_logins, end_sessions, terminate};
 use crate::sql::{SqlError, literal};
 
@@ -68,7 +69,12 @@ pub(crate) async fn run(
         }
         MoveStep::Lock => server.lock().await?,
         MoveStep::Unlock => server.unlock().await?,
-        MoveStep::Finish(source) => server.finish(&source.settings).await?,
+        MoveStep::Finish(source) => {
+            if source.has_read_only_login {
+                logins::add_reader(target, &server.client, database).await?;
+            }
+            server.finish(&source.settings).await?;
+        }
     }
     Ok(Inventory::default())
 }
@@ -113,6 +119,7 @@ impl Server<'_> {
             extensions: extensions.iter().map(|row| row.get(0)).collect(),
             locale: row.get(2),
             settings: self.settings().await?,
+            has_read_only_login: logins::has_reader(&self.client, self.database).await?,
             ..Inventory::default()
         })
     }

@@ -5,8 +5,9 @@ use std::path::Path;
 use appliance_api::provider::LOCALE_VARIABLE;
 pub use appliance_provider::Secret;
 use appliance_provider::{
-    Creation, Database, Description, DirectoryFormat, Inventory, MoveStep, Output, Progress,
-    Provider, Provisioned, RemovedResource, ResourceUsage, Result,
+    Creation, Database, DatabaseLogin, DatabaseSession, Description, DirectoryFormat, Inventory,
+    LoginRequest, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource,
+    ResourceUsage, Result, SlowQuery,
 };
 use kit_tasks::{Running, Tasks};
 use tokio_postgres::Client;
@@ -15,7 +16,7 @@ pub use crate::databases::Connection;
 use crate::databases::{self, ConnectionLimit};
 use crate::load::Target;
 use crate::locale::Locale;
-use crate::{dumps, moves, removed, retired, revocation};
+use crate::{activity, dumps, logins, moves, removed, retired, revocation};
 
 const PASSWORD: &str = "PGPASSWORD";
 
@@ -110,7 +111,10 @@ impl Provider for Provisioner {
 
     async fn recreate(&self, resource: &Provisioned, _servers: u32) -> Result<()> {
         let locale = Locale::parse(resource.env.get(LOCALE_VARIABLE).map(String::as_str))?;
-        self.create_database(&Database::from_resource(resource, PASSWORD)?, false, &locale).await
+        let database = Database::from_resource(resource, PASSWORD)?;
+        self.create_database(&database, false, &locale).await?;
+        logins::refresh_reader(self.target(), &database).await;
+        Ok(())
     }
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
@@ -118,11 +122,35 @@ impl Provider for Provisioner {
         databases::usage(&self.connect().await?, &name).await
     }
 
+    async fn sessions(&self, resource: &Provisioned) -> Result<Vec<DatabaseSession>> {
+        let (_, name) = Database::parse_id(&resource.id)?;
+        activity::sessions(&self.connect().await?, &name).await
+    }
+
+    async fn close_sessions(&self, resource: &Provisioned, session: Option<&str>) -> Result<usize> {
+        let (_, name) = Database::parse_id(&resource.id)?;
+        activity::close(&self.connect().await?, &name, session).await
+    }
+
+    async fn slow_queries(&self, resource: &Provisioned) -> Result<Vec<SlowQuery>> {
+        let (_, name) = Database::parse_id(&resource.id)?;
+        activity::slow_queries(&self.connect().await?, &name).await
+    }
+
+    async fn login(
+        &self,
+        resource: &Provisioned,
+        request: LoginRequest,
+    ) -> Result<Option<DatabaseLogin>> {
+        logins::run(self.target(), &Database::from_resource(resource, PASSWORD)?, request).await
+    }
+
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
         let (user, name) = Database::parse_id(&resource.id)?;
         let database = Database { user, password, name };
         let locale = Locale::read(&self.connect().await?, &database.name).await?;
         revocation::rotate(self.target(), &database).await?;
+        logins::refresh_reader(self.target(), &database).await;
         Ok(self.resource(&database, &locale))
     }
 
@@ -140,7 +168,9 @@ impl Provider for Provisioner {
         let database = Database { user, password, name };
         let client = self.connect().await?;
         let locale = Locale::read(&client, &database.name).await?;
+        logins::close_console(self.target(), &client, &database.user).await?;
         removed::restore(&client, &database).await?;
+        logins::refresh_reader(self.target(), &database).await;
         Ok(self.resource(&database, &locale))
     }
 
@@ -150,6 +180,7 @@ impl Provider for Provisioner {
         // The owner cannot be dropped while it has a second database.
         dumps::drop_leftovers(self.target(), &client).await?;
         databases::drop_database(self.target(), &client, &name).await?;
+        logins::retire_all(self.target(), &client, &user).await?;
         retired::retire(self.target(), &client, &user).await
     }
 

@@ -44,6 +44,7 @@ pub(crate) async fn rotate(target: Target<'_>, database: &Database) -> Result<()
         "SELECT datdba FROM pg_database WHERE datname = $1 AND pg_get_userbyid(datdba) = $2";
     let role = rows(&client, owner, &[name, user]).await?.first().map(|row| row.get(0));
     let role = role.ok_or_else(|| ApiError::not_found("database not found"))?;
+    crate::logins::close_console(target, &client, user).await?;
     let (rotation, started) = (Rotation { target, client, database, role }, Instant::now());
     while !rotation.lock_out().await? {
         if started.elapsed() > TIMEOUT {

@@ -23,6 +23,12 @@ impl Secret {
     pub fn random() -> Self {
         Self(random_name())
     }
+
+    /// Another such password for one purpose, which does not reveal this one.
+    #[must_use]
+    pub fn derive(&self, purpose: &str) -> Self {
+        Self(hex::encode(&Sha256::digest(format!("{purpose}:{}", self.0))[..NAME_BYTES]))
+    }
 }
 
 /// A request for a new resource.

@@ -18,8 +18,8 @@ use std::path::Path;
 
 pub use accounts::{Account, AccountError};
 pub use appliance_api::provider::{
-    Connections, Description, Inventory, MoveStep, Provisioned, RemovedResource, ResourceUsage,
-    TunnelClient,
+    Connections, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest, MoveStep,
+    Provisioned, RemovedResource, ResourceUsage, SlowQuery, TunnelClient,
 };
 pub use checksum::Checksum;
 pub use config::Config;
@@ -70,6 +70,40 @@ pub trait Provider: Send + Sync + 'static {
 
     /// The resource's size, connections, problem and server version.
     fn usage(&self, resource: &Provisioned) -> impl Future<Output = Result<ResourceUsage>> + Send;
+
+    /// The sessions of the resource's clients on the primary, the longest in their state first.
+    fn sessions(
+        &self,
+        _resource: &Provisioned,
+    ) -> impl Future<Output = Result<Vec<DatabaseSession>>> + Send {
+        async { Err(ApiError::validation_plain("this engine does not list its sessions")) }
+    }
+
+    /// Closes the one of its [`sessions`](Self::sessions) with this ID, or all, and returns how many there were.
+    fn close_sessions(
+        &self,
+        _resource: &Provisioned,
+        _session: Option<&str>,
+    ) -> impl Future<Output = Result<usize>> + Send {
+        async { Err(ApiError::validation_plain("this engine cannot close sessions")) }
+    }
+
+    /// The resource's statements that have taken the most time.
+    fn slow_queries(
+        &self,
+        _resource: &Provisioned,
+    ) -> impl Future<Output = Result<Vec<SlowQuery>>> + Send {
+        async { Err(ApiError::validation_plain("this engine has no statistics of queries")) }
+    }
+
+    /// Gets, creates or removes a login besides that of the owner.
+    fn login(
+        &self,
+        _resource: &Provisioned,
+        _request: LoginRequest,
+    ) -> impl Future<Output = Result<Option<DatabaseLogin>>> + Send {
+        async { Err(ApiError::validation_plain("this engine has only one login per database")) }
+    }
 
     /// Sets a new password, and returns the resource with the same id.
     fn rotate(

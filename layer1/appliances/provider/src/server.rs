@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_api::Timestamp;
-use appliance_api::provider::{IDEMPOTENCY_KEY, ProvisionRequest, RESOURCE_ENV, RecreateRequest};
+use appliance_api::provider::{
+    ClosedSessions, DatabaseLogin, DatabaseSession, IDEMPOTENCY_KEY, LoginRequest,
+    ProvisionRequest, RESOURCE_ENV, RecreateRequest, SlowQuery,
+};
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::{FromRequestParts, State};
@@ -69,6 +72,10 @@ pub async fn start<P: Provider>(
         .route("/removed", get(removed::<P>))
         .route("/restore", post(undo_removal::<P>))
         .route("/usage", get(usage::<P>))
+        .route("/sessions", get(sessions::<P>))
+        .route("/sessions/close", post(close_sessions::<P>))
+        .route("/slow-queries", get(slow_queries::<P>))
+        .route("/login", post(login::<P>))
         .route("/credentials", post(rotate::<P>))
         .route("/dump", get(dump::<P>).put(restore::<P>))
         .route("/load", post(load::<P, false>))
@@ -294,6 +301,44 @@ async fn usage<P: Provider>(
 ) -> Result<Json<ResourceUsage>> {
     let usage = server.provider.usage(&resource).await?;
     Ok(Json(ResourceUsage { engine: server.provider.describe().engine, ..usage }))
+}
+
+async fn sessions<P: Provider>(
+    State(server): Shared<P>,
+    Target(resource): Target,
+) -> Result<Json<Vec<DatabaseSession>>> {
+    server.provider.sessions(&resource).await.map(Json)
+}
+
+async fn close_sessions<P: Provider>(
+    State(server): Shared<P>,
+    Target(resource): Target,
+    Json(session): Json<Option<String>>,
+) -> Result<Json<ClosedSessions>> {
+    let count = server.provider.close_sessions(&resource, session.as_deref()).await?;
+    Ok(Json(ClosedSessions { count }))
+}
+
+async fn slow_queries<P: Provider>(
+    State(server): Shared<P>,
+    Target(resource): Target,
+) -> Result<Json<Vec<SlowQuery>>> {
+    server.provider.slow_queries(&resource).await.map(Json)
+}
+
+async fn login<P: Provider>(
+    State(server): Shared<P>,
+    Target(resource): Target,
+    Json(request): Json<LoginRequest>,
+) -> Result<Json<Option<DatabaseLogin>>> {
+    if request == LoginRequest::GetReadOnly {
+        return server.provider.login(&resource, request).await.map(Json);
+    }
+    let id = resource.id.clone();
+    server
+        .change(&id, |server| async move { server.provider.login(&resource, request).await })
+        .await
+        .map(Json)
 }
 
 async fn rotate<P: Provider>(

@@ -6,7 +6,8 @@ use http::{HeaderName, Method};
 use kit_http::{Client, ClientError, Ignored, Request, encode_component};
 
 use super::{
-    Description, Inventory, MoveStep, Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage,
+    ClosedSessions, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest, MoveStep,
+    Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage, SlowQuery,
 };
 use crate::transfer::{Event, Transfer};
 
@@ -63,6 +64,42 @@ impl ProviderClient {
 
     pub async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage, ClientError> {
         self.http.call(self.request(Method::GET, "usage", resource)?).await
+    }
+
+    pub async fn sessions(
+        &self,
+        resource: &Provisioned,
+    ) -> Result<Vec<DatabaseSession>, ClientError> {
+        self.http.call(self.request(Method::GET, "sessions", resource)?).await
+    }
+
+    /// Closes the session with this ID, or all.
+    pub async fn close_sessions(
+        &self,
+        resource: &Provisioned,
+        session: Option<&str>,
+    ) -> Result<ClosedSessions, ClientError> {
+        self.http
+            .call(self.request(Method::POST, "sessions/close", resource)?.json(&session)?)
+            .await
+    }
+
+    /// The statements that have taken the most time.
+    pub async fn slow_queries(
+        &self,
+        resource: &Provisioned,
+    ) -> Result<Vec<SlowQuery>, ClientError> {
+        self.http.call(self.request(Method::GET, "slow-queries", resource)?).await
+    }
+
+    pub async fn login(
+        &self,
+        resource: &Provisioned,
+        request: LoginRequest,
+    ) -> Result<Option<DatabaseLogin>, ClientError> {
+        self.http
+            .call(self.request(Method::POST, "login", resource)?.json(&request)?.timeout(SLOW))
+            .await
     }
 
     /// Returns the resource with its new variables.

@@ -42,6 +42,8 @@ pub struct Inventory {
     /// Its encoding and sort order, where these are fixed at its creation.
     pub locale: String,
     pub settings: BTreeSet<Setting>,
+    /// Whether it has a read-only login, which `Finish` creates.
+    pub has_read_only_login: bool,
     /// Each object, such as `table orders`, with a summary of its state.
     pub contents: BTreeMap<String, String>,
     /// Whether `contents` has every kind of object. Otherwise only a restore's warnings reveal a skipped one.

@@ -14,7 +14,7 @@ use crate::support::{
     volume,
 };
 
-const APP_CONNECTIONS: u16 = 2;
+pub(crate) const APP_CONNECTIONS: u16 = 2;
 
 /// A volume whose server may start without discoverd, which does not run here.
 pub(crate) fn known_volume() -> tempfile::TempDir {

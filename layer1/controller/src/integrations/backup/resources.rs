@@ -138,7 +138,7 @@ async fn list(
     Ok(all)
 }
 
-/// Returns the provider that has the resource. For PostgreSQL on a team's server, it adds the role's settings to `entry`.
+/// Returns the provider that has the resource. For PostgreSQL on a team's server, it describes the roles in `entry`.
 async fn locate(
     controller: &Controller,
     provider: &Provider,
@@ -155,7 +155,9 @@ async fn locate(
     let inventory =
         tokio::time::timeout(timeout, client.move_step(&resource, &MoveStep::Inspect)).await;
     let inventory = inventory.map_err(|_| "timed out reading its settings".to_owned())?;
-    let settings = inventory.map_err(|error| provisioning::reason(&error))?.settings.into_iter();
+    let inventory = inventory.map_err(|error| provisioning::reason(&error))?;
+    entry.has_read_only_login = inventory.has_read_only_login;
+    let settings = inventory.settings.into_iter();
     let of_role = settings.filter(|setting| setting.scope == SettingScope::Role);
     entry.role_settings = of_role.map(|setting| (setting.name, setting.value)).collect();
     Ok(client)

@@ -116,12 +116,15 @@ impl Inventory {
         if let Some(discoverd) = discoverd {
             let services: BTreeSet<_> =
                 self.resources.iter().filter_map(Resource::database_service).collect();
+            let has_postgres =
+                services.iter().any(|it| it.starts_with(DatabaseEngine::POSTGRES.provider));
+            let stored =
+                async { if has_postgres { poll_backups(http).await } else { BTreeMap::new() } };
             let mut polls = Vec::new();
             for service in services {
                 polls.push(poll_service(discoverd, service));
             }
-            let (polled, stored) =
-                tokio::join!(run_limited(polls, CONCURRENT_SERVICES), poll_backups(http));
+            let (polled, stored) = tokio::join!(run_limited(polls, CONCURRENT_SERVICES), stored);
             (clusters, backups) = (polled.into_iter().collect(), stored);
         }
         let databases = self.resources.iter().filter_map(|resource| {

@@ -1,0 +1,145 @@
+//! A database's logins besides its owner: a read-only one, and one for consoles while the owner is at its limit.
+//!
+//! Their names and passwords are derived from the owner's. So nothing is stored outside the server, and a rotation
+//! changes them too.
+
+use appliance_provider::{Database, DatabaseLogin, LoginRequest, Result, failure};
+use tokio_postgres::Client;
+
+use crate::databases::{connect, force, order, rows};
+use crate::load::Target;
+use crate::retired::retire;
+use crate::sql::literal;
+
+const READER: &str = "read";
+const CONSOLE: &str = "console";
+const GRANT_READING: &str = include_str!("logins/read.sql");
+const READER_CONNECTIONS: u16 = 20;
+const CONSOLE_CONNECTIONS: u16 = 5;
+/// How long a console's password is accepted. Its job may have to fetch an image first.
+const CONSOLE_LIFETIME: &str = "10 minutes";
+
+pub(crate) async fn run(
+    target: Target<'_>,
+    database: &Database,
+    request: LoginRequest,
+) -> Result<Option<DatabaseLogin>> {
+    let client = connect(target.tasks, target.connection).await?;
+    match request {
+        LoginRequest::GetReadOnly => {
+            Ok(has_reader(&client, database).await?.then(|| login(database, READER)))
+        }
+        LoginRequest::AddReadOnly => add_reader(target, &client, database).await.map(Some),
+        LoginRequest::RemoveReadOnly => {
+            remove_reader(target, &client, database).await.map(|()| None)
+        }
+        LoginRequest::Console => open_console(target, &client, database).await.map(Some),
+    }
+}
+
+fn role(owner: &str, purpose: &str) -> String {
+    format!("{owner}_{purpose}")
+}
+
+fn login(database: &Database, purpose: &str) -> DatabaseLogin {
+    DatabaseLogin {
+        user: role(&database.user, purpose),
+        password: database.password.derive(purpose).0,
+    }
+}
+
+async fn exists(client: &Client, role: &str) -> Result<bool> {
+    Ok(!rows(client, "SELECT FROM pg_roles WHERE rolname = $1", &[&role]).await?.is_empty())
+}
+
+pub(crate) async fn has_reader(client: &Client, database: &Database) -> Result<bool> {
+    exists(client, &role(&database.user, READER)).await
+}
+
+/// Creates the role if it is missing, and sets its password.
+async fn ensure(
+    target: Target<'_>,
+    client: &Client,
+    login: &DatabaseLogin,
+    limit: u16,
+) -> Result<()> {
+    let verb = if exists(client, &login.user).await? { "ALTER" } else { "CREATE" };
+    let (user, password) = (&login.user, literal(&login.password));
+    let statement =
+        format!("{verb} ROLE \"{user}\" LOGIN CONNECTION LIMIT {limit} PASSWORD {password}");
+    force(target, client, &statement).await.map(drop)
+}
+
+/// Its privileges keep it from changing tables. The setting also keeps it from creating large objects by mistake.
+pub(crate) async fn add_reader(
+    target: Target<'_>,
+    client: &Client,
+    database: &Database,
+) -> Result<DatabaseLogin> {
+    let reader = login(database, READER);
+    ensure(target, client, &reader, READER_CONNECTIONS).await?;
+    let user = &reader.user;
+    force(target, client, &format!("ALTER ROLE \"{user}\" SET default_transaction_read_only = on"))
+        .await?;
+    force(target, &enter(target, database).await?, &GRANT_READING.replace("@reader@", user))
+        .await?;
+    Ok(reader)
+}
+
+async fn remove_reader(target: Target<'_>, client: &Client, database: &Database) -> Result<()> {
+    let user = role(&database.user, READER);
+    if exists(client, &user).await? {
+        order(&enter(target, database).await?, &format!("DROP OWNED BY \"{user}\"")).await?;
+    }
+    retire(target, client, &user).await
+}
+
+/// Gives an existing read-only login its password and privileges, after the owner's password or the database was
+/// replaced. That change is complete, so a failure here must not be reported as its own.
+pub(crate) async fn refresh_reader(target: Target<'_>, database: &Database) {
+    let refreshed: Result<()> = async {
+        let client = connect(target.tasks, target.connection).await?;
+        if has_reader(&client, database).await? {
+            add_reader(target, &client, database).await?;
+        }
+        Ok(())
+    }
+    .await;
+    if let Err(error) = refreshed {
+        tracing::warn!(database = database.name, error = %error.message, "cannot update the read-only login: add it again");
+    }
+}
+
+/// It acts as the owner, so what it creates belongs to the owner. It cannot extend its own validity.
+async fn open_console(
+    target: Target<'_>,
+    client: &Client,
+    database: &Database,
+) -> Result<DatabaseLogin> {
+    let (console, owner) = (login(database, CONSOLE), &database.user);
+    ensure(target, client, &console, CONSOLE_CONNECTIONS).await?;
+    let user = &console.user;
+    let statements = format!(
+        "GRANT \"{owner}\" TO \"{user}\"; ALTER ROLE \"{user}\" SET role = '{owner}'; DO $$BEGIN \
+         EXECUTE format('ALTER ROLE \"{user}\" VALID UNTIL %L', now() + interval '{CONSOLE_LIFETIME}'); END$$"
+    );
+    force(target, client, &statements).await?;
+    Ok(console)
+}
+
+/// Ends the consoles of an owner whose password is about to be replaced.
+pub(crate) async fn close_console(target: Target<'_>, client: &Client, owner: &str) -> Result<()> {
+    let user = role(owner, CONSOLE);
+    if exists(client, &user).await? { retire(target, client, &user).await } else { Ok(()) }
+}
+
+/// Removes both logins of a database that was dropped.
+pub(crate) async fn retire_all(target: Target<'_>, client: &Client, owner: &str) -> Result<()> {
+    close_console(target, client, owner).await?;
+    retire(target, client, &role(owner, READER)).await
+}
+
+async fn enter(target: Target<'_>, database: &Database) -> Result<Client> {
+    let session = target.connect_admin(&database.name).await;
+    session.map_err(|error| failure("cannot connect to the database", &error))
+}

@@ -1,0 +1,88 @@
+//! Sessions, slow queries, and the logins besides the owner's.
+
+use appliance_api::provider::{DatabaseLogin, LoginRequest, ProviderClient, Provisioned};
+use kit_tasks::Tasks;
+use serde_json::Value;
+
+use crate::single_server::{APP_CONNECTIONS, known_volume, provisioner, start, until_running};
+use crate::support::{TIMEOUT, free_port, query, superuser};
+
+fn url(resource: &Provisioned, login: &DatabaseLogin) -> String {
+    let owner = format!("{}:{}", resource.env["PGUSER"], resource.env["PGPASSWORD"]);
+    resource.env["DATABASE_URL"].replace(&owner, &format!("{}:{}", login.user, login.password))
+}
+
+async fn run(resource: &Provisioned, sql: &str) -> Vec<String> {
+    query(&resource.env["DATABASE_URL"], sql).await.unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_at_its_limit_reports_it_and_still_has_a_console() {
+    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    until_running(&start(volume.path(), port, &tasks).await).await;
+    let api = provisioner(port, &tasks).await;
+    let provider = ProviderClient::new(api.clone(), "/databases");
+    let create =
+        async || api.post_json::<_, Provisioned>("/databases", &Value::Null).await.unwrap();
+    let (shop, other) = (create().await, create().await);
+    let mut leaked = Vec::new();
+    for _ in 0..APP_CONNECTIONS {
+        let connected = tokio_postgres::connect(&shop.env["DATABASE_URL"], tokio_postgres::NoTls);
+        leaked.push(connected.await.unwrap());
+    }
+    assert!(provider.usage(&shop).await.unwrap().problem.unwrap().contains("flynn pg kill"));
+    let sessions = provider.sessions(&shop).await.unwrap();
+    assert_eq!((sessions.len(), sessions[0].state.as_str()), (leaked.len(), "idle"));
+
+    let console = url(&shop, &provider.login(&shop, LoginRequest::Console).await.unwrap().unwrap());
+    let created = "CREATE TABLE t AS SELECT pg_sleep(0.2)::text; SELECT tableowner FROM pg_tables WHERE tablename = 't'";
+    assert_eq!(query(&console, created).await.unwrap(), [shop.env["PGUSER"].clone()]);
+    let slow = provider.slow_queries(&shop).await.unwrap();
+    assert!(slow[0].query.contains("pg_sleep") && slow[0].max_ms >= 200.0, "{slow:?}");
+    assert!(provider.slow_queries(&other).await.unwrap().is_empty());
+
+    let first = Some(sessions[0].id.as_str());
+    assert_eq!(provider.close_sessions(&other, first).await.unwrap().count, 0);
+    assert_eq!(provider.close_sessions(&other, None).await.unwrap().count, 0);
+    assert!(provider.close_sessions(&shop, Some("1 OR true")).await.is_err());
+    assert_eq!(provider.close_sessions(&shop, first).await.unwrap().count, 1);
+    assert!(provider.close_sessions(&shop, None).await.unwrap().count >= leaked.len() - 1);
+    provider.rotate(&shop).await.unwrap();
+    assert!(query(&console, "SELECT 1").await.is_err(), "a console outlives a rotation");
+    tasks.shutdown(TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_login_reads_old_and_new_tables_until_it_is_removed() {
+    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    until_running(&start(volume.path(), port, &tasks).await).await;
+    let api = provisioner(port, &tasks).await;
+    let provider = ProviderClient::new(api.clone(), "/databases");
+    let shop: Provisioned = api.post_json("/databases", &Value::Null).await.unwrap();
+    let login = async |of: &Provisioned, request| {
+        provider.login(of, request).await.unwrap().map(|login| url(of, &login))
+    };
+    run(&shop, "CREATE TABLE old AS SELECT 1 AS n").await;
+    assert_eq!(login(&shop, LoginRequest::GetReadOnly).await, None);
+    let reader = login(&shop, LoginRequest::AddReadOnly).await.unwrap();
+    run(&shop, "CREATE SCHEMA s; CREATE TABLE s.new AS SELECT 2 AS n").await;
+    assert_eq!(query(&reader, "TABLE old; TABLE s.new").await.unwrap(), ["1", "2"]);
+    for change in ["DELETE FROM old", "DROP TABLE s.new", "CREATE TABLE mine ()", "TABLE pg_authid"]
+    {
+        assert!(query(&reader, &format!("BEGIN READ WRITE; {change}")).await.is_err(), "{change}");
+    }
+
+    let shop = provider.rotate(&shop).await.unwrap();
+    assert!(query(&reader, "SELECT 1").await.is_err(), "its password outlives a rotation");
+    let reader = login(&shop, LoginRequest::GetReadOnly).await.unwrap();
+    assert_eq!(query(&reader, "TABLE s.new").await.unwrap(), ["2"]);
+    provider.reset(&shop).await.unwrap().finish(|_| {}).await.unwrap();
+    run(&shop, "CREATE TABLE later AS SELECT 3 AS n").await;
+    assert_eq!(query(&reader, "TABLE later").await.unwrap(), ["3"]);
+
+    assert_eq!(login(&shop, LoginRequest::RemoveReadOnly).await, None);
+    assert!(query(&reader, "SELECT 1").await.is_err());
+    let left = "SELECT rolname FROM pg_roles WHERE rolname LIKE '%\\_read' AND rolcanlogin";
+    assert_eq!(query(&superuser(port), left).await.unwrap(), [""; 0]);
+    tasks.shutdown(TIMEOUT).await;
+}
