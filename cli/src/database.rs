@@ -1,5 +1,6 @@
 //! The commands that all database engines share. They work through the controller and the engine's provider.
 
+pub(crate) mod activity;
 pub(crate) mod credentials;
 pub(crate) mod fork;
 mod info;
@@ -114,6 +115,8 @@ pub(crate) enum Common {
         #[arg(long)]
         json: bool,
     },
+    #[command(flatten)]
+    Activity(activity::Activity),
     /// Delete all data of the database, and keep its credentials
     Reset {
         #[arg(short, long)]
@@ -146,6 +149,7 @@ impl Common {
     ) -> Result<()> {
         match self {
             Self::Info { json } => info::run(engine, json, db, context).await,
+            Self::Activity(action) => action.run(engine, db, context).await,
             Self::Reset { name: Some(name), .. } if db.is_some_and(|db| db != name) => {
                 Err(Error::msg("two databases are named").hint("remove --db or the argument"))
             }

@@ -27,6 +27,8 @@ enum Action {
     Tool(Tool),
     #[command(flatten)]
     Common(database::Common),
+    #[command(flatten)]
+    Activity(database::activity::PostgresActivity),
     /// Attach a new database with a copy of another app's data
     Fork(fork::Args),
     /// Move the database to another server or major version
@@ -86,6 +88,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         Action::Common(action) => action.run(&POSTGRES, db, context).await,
         Action::Move(args) => database::moves::run(&POSTGRES, args, db, context).await,
+        Action::Activity(action) => action.run(&POSTGRES, db, context).await,
         Action::Fork(args) => fork::run(args, db, context).await,
         Action::Credentials(credentials::Action::Rotate(args)) => {
             credentials::rotate(&POSTGRES, db, args, context).await
@@ -99,12 +102,14 @@ async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Re
     let (controller, app) = context.controller_and_app()?;
     match tool {
         Tool::Psql { arguments } => {
-            let database = Database::for_app(&controller, &app, db).await?;
+            let mut database = Database::for_app(&controller, &app, db).await?;
+            database::activity::avoid_connection_limit(&controller, &app, &mut database.env).await;
             database::run_console(&controller, &app, database.job("psql", &arguments), context)
                 .await
         }
         Tool::Dump { quiet, format, file } => {
-            let database = Database::for_app(&controller, &app, db).await?;
+            let mut database = Database::for_app(&controller, &app, db).await?;
+            database::activity::avoid_connection_limit(&controller, &app, &mut database.env).await;
             let output = transfer::output_file(file, format == "plain", context)?;
             run_dump((&controller, &app), &database, &format, output, quiet, context).await
         }

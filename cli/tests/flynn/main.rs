@@ -20,6 +20,7 @@ mod compose_model;
 mod control_characters;
 mod controller;
 mod cron;
+mod database_activity;
 mod databases;
 mod demo;
 mod domain;

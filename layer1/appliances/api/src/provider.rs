@@ -12,7 +12,9 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use self::activity::{ClosedSessions, DatabaseLogin, DatabaseSession, LoginRequest, SlowQuery};
+pub use self::activity::{
+    ClosedSessions, DatabaseLogin, DatabaseSession, LoginRequest, SessionSelection, SlowQuery,
+};
 pub use self::client::ProviderClient;
 pub use self::moves::{Inventory, MoveStep, Setting, SettingScope};
 use crate::{Timestamp, is_default, nullable};

@@ -7,7 +7,7 @@ use std::time::Duration;
 use appliance_api::Timestamp;
 use appliance_api::provider::{
     ClosedSessions, DatabaseLogin, DatabaseSession, IDEMPOTENCY_KEY, LoginRequest,
-    ProvisionRequest, RESOURCE_ENV, RecreateRequest, SlowQuery,
+    ProvisionRequest, RESOURCE_ENV, RecreateRequest, SessionSelection, SlowQuery,
 };
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -313,7 +313,7 @@ async fn sessions<P: Provider>(
 async fn close_sessions<P: Provider>(
     State(server): Shared<P>,
     Target(resource): Target,
-    Json(session): Json<Option<String>>,
+    Json(SessionSelection { session }): Json<SessionSelection>,
 ) -> Result<Json<ClosedSessions>> {
     let count = server.provider.close_sessions(&resource, session.as_deref()).await?;
     Ok(Json(ClosedSessions { count }))

@@ -225,7 +225,10 @@ pub use release::{
     Release, ReleaseDeletion, ReleaseDeletionEvent, SLUG_INIT, VolumeReq, parse_release_number,
 };
 pub use release_change::{EnvChange, LimitsChange, ProcessEnvChange, ReleaseChange, VolumesChange};
-pub use resource::{CopyRequest, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq};
+pub use resource::{
+    CopyRequest, LoginUrls, Provider, ProviderStatus, Resource, ResourceInfo, ResourceReq,
+    ResourceUrls,
+};
 pub use restart::{Restart, RestartRequest, RestartStep};
 pub use restart_after::{
     DEFAULT_RESTART_AFTER, MAX_RESTART_AFTER, META_RESTART_AFTER, UNHEALTHY_PREFIX,
@@ -277,7 +280,9 @@ pub use wildcard::{
 
 pub use access::Role;
 pub use appliance_api::provider::{
-    Connections, Description as ProviderDescription, RemovedResource, ResourceUsage, TunnelClient,
+    ClosedSessions, Connections, DatabaseLogin, DatabaseSession,
+    Description as ProviderDescription, RemovedResource, ResourceUsage, SessionSelection,
+    SlowQuery, TunnelClient,
 };
 pub use appliance_api::redis::{RedisSettings, RedisSettingsChange};
 pub use appliance_api::transfer::{Event as TransferEvent, REASON_STATEMENT_FAILED, Transfer};

@@ -68,6 +68,25 @@ pub struct ResourceInfo {
     pub servers: Vec<DatabaseServer>,
 }
 
+/// The URLs of a database. Each contains a password.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ResourceUrls {
+    /// With the owner's credentials.
+    pub owner: LoginUrls,
+    /// With those of the read-only login; null if there is none.
+    pub read_only: Option<LoginUrls>,
+}
+
+/// Where one login reaches a database.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct LoginUrls {
+    pub primary: String,
+    /// It reads from a replica, which may lag, or from the primary while none is ready. Null without replicas.
+    pub replica: Option<String>,
+}
+
 /// A request for a resource.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

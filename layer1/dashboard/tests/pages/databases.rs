@@ -84,3 +84,21 @@ async fn an_upload_stays_inside_its_volume() {
         assert!(refused.body.contains(want), "{refused:?}");
     }
 }
+
+#[tokio::test]
+async fn a_deployer_sees_and_closes_sessions() {
+    let site = Site::start().await;
+    site.cluster.app("shop").await;
+    let database = site.cluster.post("/providers/postgres/resources", r#"{"apps":["shop"]}"#).await;
+    let path = format!("/apps/shop/data/databases/{}", database.field("id"));
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    let page = browser.get(&format!("{path}/activity")).await;
+    let password = &site.cluster.provider("postgres").databases()[0].password;
+    assert!(page.body.contains("FROM orders") && page.body.contains("all teams share"), "{page:?}");
+    assert!(!page.body.contains("'<b>") && !page.body.contains(password), "{page:?}");
+    let closed = browser.post(&format!("{path}/sessions/7/close"), &[]).await;
+    assert!(closed.notice.ends_with("Closed 1 session."), "{closed:?}");
+    let viewer = site.login("bob", "viewer", On::App("shop")).await;
+    assert_eq!(viewer.get(&format!("{path}/activity")).await.status, 403);
+    assert_eq!(viewer.post(&format!("{path}/sessions/all/close"), &[]).await.status, 403);
+}

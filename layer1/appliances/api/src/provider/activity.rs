@@ -29,6 +29,14 @@ impl DatabaseSession {
     pub const MAX_QUERY: usize = 1000;
 }
 
+/// A request to close sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct SessionSelection {
+    /// The ID of one session; null for all.
+    pub session: Option<String>,
+}
+
 /// The result of closing sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]

@@ -7,7 +7,7 @@ use kit_http::{Client, ClientError, Ignored, Request, encode_component};
 
 use super::{
     ClosedSessions, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest, MoveStep,
-    Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage, SlowQuery,
+    Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage, SessionSelection, SlowQuery,
 };
 use crate::transfer::{Event, Transfer};
 
@@ -80,7 +80,10 @@ impl ProviderClient {
         session: Option<&str>,
     ) -> Result<ClosedSessions, ClientError> {
         self.http
-            .call(self.request(Method::POST, "sessions/close", resource)?.json(&session)?)
+            .call(
+                self.request(Method::POST, "sessions/close", resource)?
+                    .json(&SessionSelection { session: session.map(str::to_owned) })?,
+            )
             .await
     }
 

@@ -50,6 +50,28 @@ pub(crate) async fn get(
     Ok(([(CONTENT_TYPE, "text/plain")], Body::from_stream(pieces)).into_response())
 }
 
+/// The last lines that the jobs of a process type have written.
+pub(crate) async fn tail(
+    controller: &Controller,
+    app: &kit_ids::AppId,
+    process_type: &str,
+    lines: u32,
+) -> Result<Vec<host_api::LogLine>> {
+    let pairs = [("process_type", process_type.to_owned()), ("lines", lines.to_string())];
+    let query = query(&pairs.map(|(name, value)| (name.to_owned(), value)))?;
+    let url = format!("{}/log/{app}?{query}", leader(controller).await?);
+    let response = controller.http().send(Request::get(&url).timeout(HEAD)).await;
+    let body = response
+        .map_err(|error| refused(&error))?
+        .bytes()
+        .await
+        .map_err(|error| refused(&error))?;
+    let lines = serde_json::Deserializer::from_slice(&body).into_iter::<host_api::LogLine>();
+    lines
+        .collect::<serde_json::Result<Vec<host_api::LogLine>>>()
+        .map_err(|error| Error::internal(&error))
+}
+
 /// The base URL of the leading aggregator.
 async fn leader(controller: &Controller) -> Result<String> {
     let unavailable = || Error::Api(ApiError::service_unavailable("no log aggregator is running"));

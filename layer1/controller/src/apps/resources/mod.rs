@@ -1,9 +1,11 @@
 //! Resources, which providers created, and the apps that use them.
 
+pub(crate) mod activity;
 pub(crate) mod copies;
 pub(crate) mod dumps;
 pub(crate) mod engines;
 pub(crate) mod info;
+pub(crate) mod logins;
 pub(crate) mod moves;
 pub(crate) mod operations;
 pub(crate) mod passwords;

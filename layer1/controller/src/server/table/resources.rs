@@ -6,7 +6,7 @@ use controller_api::Role::{Admin, Deployer, Viewer};
 
 use super::row::{Row, delete, get, patch, post, put};
 use crate::apps::resources::{
-    self, copies, dumps, engines, info, operations, providers, redis, tunnel,
+    self, activity, copies, dumps, engines, info, logins, operations, providers, redis, tunnel,
 };
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
@@ -23,6 +23,7 @@ const DUMP: &str = "/providers/{provider}/resources/{id}/dump";
 const LOAD: &str = "/providers/{provider}/resources/{id}/load";
 const SETTINGS: &str = "/apps/{app}/resources/{id}/settings";
 const COPY: &str = "/providers/{provider}/resources/{id}/copy";
+const READ_ONLY_LOGIN: &str = "/apps/{app}/resources/{id}/read-only-login";
 const OWNER: &str = "the resource's app";
 
 pub(super) fn rows() -> Vec<Row> {
@@ -135,6 +136,26 @@ pub(super) fn rows() -> Vec<Row> {
             .note("A rotation updates them only on request. Also requires the role on the resource's app.")
             .admits(Work::Plan)
             .returns::<api::PasswordCopies>(),
+        get("/apps/{app}/resources/{id}/sessions", App(Deployer), activity::sessions, "List a database's sessions")
+            .returns::<Vec<api::DatabaseSession>>(),
+        post("/apps/{app}/resources/{id}/sessions/close", App(Deployer), activity::close_sessions, "Close a database's sessions")
+            .takes::<api::SessionSelection>()
+            .returns::<api::ClosedSessions>(),
+        get("/apps/{app}/resources/{id}/slow-queries", App(Deployer), activity::slow_queries, "List a database's slow queries")
+            .returns::<Vec<api::SlowQuery>>(),
+        get("/apps/{app}/resources/{id}/log", App(Deployer), activity::log, "Read the log of a database's server")
+            .note("Unless the server is dedicated to the database, it also requires the role on the server's team.")
+            .query::<u32>("lines", "How many of the last lines, up to 1000; by default 100.")
+            .returns::<Vec<api::LogLine>>(),
+        get("/apps/{app}/resources/{id}/urls", App(Deployer), logins::urls, "Get a database's URLs")
+            .returns::<api::ResourceUrls>(),
+        put(READ_ONLY_LOGIN, App(Admin), logins::add_read_only, "Add a read-only login")
+            .note("Also requires the role on the resource's app."),
+        delete(READ_ONLY_LOGIN, App(Admin), logins::remove_read_only, "Remove the read-only login")
+            .note("Also requires the role on the resource's app."),
+        post("/apps/{app}/resources/{id}/console-login", App(Deployer), logins::open_console, "Create a temporary login")
+            .note("It has the rights of the database's owner, and works while the owner is at its connection limit.")
+            .returns::<api::DatabaseLogin>(),
         get(SETTINGS, App(Viewer), redis::get, "Get the settings of a Redis database")
             .returns::<api::RedisSettings>(),
         patch(SETTINGS, App(Admin), redis::change, "Change the settings of a Redis database")

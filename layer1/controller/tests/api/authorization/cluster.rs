@@ -103,5 +103,12 @@ fn provider() -> Router {
         .route("/db/dump", get(done).put(done))
         .route("/db/load", post(done))
         .route("/db/copy", post(done))
+        .route("/db/sessions", get(async || r#"[{"id":"1"}]"#))
+        .route("/db/sessions/close", post(async |_: Bytes| r#"{"count":1}"#))
+        .route("/db/slow-queries", get(async || r#"[{"calls":1}]"#))
+        .route(
+            "/db/login",
+            post(async |_: Bytes| r#"{"user":"u","password":"SECRET-shopapp-new"}"#),
+        )
         .route("/db/reset", post(done))
 }

@@ -39,6 +39,23 @@ impl Attached {
     }
 }
 
+/// The engine's command for this database.
+pub(super) async fn command_for(
+    page: &AppPage,
+    engine: DatabaseEngine,
+    resource: &Resource,
+) -> Command {
+    let env = page.api.app_release(&page.app.name).await.map(|it| it.env).unwrap_or_default();
+    let mut command = page.command(engine.command);
+    // Without `--db`, the command would select the app's default database.
+    if !engine.is_selected(resource, &env, None) {
+        let mut names = env.keys().filter_map(|name| name.strip_suffix("_URL"));
+        let name = names.find(|name| engine.is_selected(resource, &env, Some(*name)));
+        command = command.words("--db").arg(name.unwrap_or("NAME"));
+    }
+    command
+}
+
 /// The continuous backup of PostgreSQL; `None` if it is off or unavailable.
 pub(in crate::pages) async fn backups(api: &Client) -> Option<DatabaseBackups> {
     // The typed method retries, which would delay every page while backups are off.

@@ -1,5 +1,6 @@
 //! An app's databases and volumes, and the cluster's database servers.
 
+mod activity;
 mod attach;
 mod contents;
 mod database;
@@ -29,6 +30,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
 
 pub(super) fn routes() -> Routes {
     let routes = [
+        activity::routes(),
         attach::routes(),
         contents::routes(),
         database::routes(),

@@ -50,14 +50,7 @@ async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
         Err(error) if error.api().is_some_and(|it| it.status() == 403) => return Err(error.into()),
         copies => copies.ok(),
     };
-    let env = page.api.app_release(&page.app.name).await.map(|it| it.env).unwrap_or_default();
-    let mut command = page.command(engine.command);
-    // Without `--db`, the command would rotate the app's default database.
-    if !engine.is_selected(&resource, &env, None) {
-        let mut names = env.keys().filter_map(|name| name.strip_suffix("_URL"));
-        let name = names.find(|name| engine.is_selected(&resource, &env, Some(*name)));
-        command = command.words("--db").arg(name.unwrap_or("NAME"));
-    }
+    let command = super::database::command_for(&page, engine, &resource).await;
     let (back, command) =
         (page.link(format!("/data/databases/{id}")), command.words("credentials rotate"));
     render(&RotationPage { page, back, command, copies })

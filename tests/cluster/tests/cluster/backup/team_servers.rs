@@ -48,6 +48,7 @@ fn servers_fail_over_and_are_recovered_and_restored_with_their_versions() {
         for app in [SHOP, LEGACY] {
             platform.sql(app, SETTINGS)?;
         }
+        read_from_replica(&platform).context("the read-only login")?;
         saved = describe(&platform).await?;
         for version in ["|15|", "|17|"] {
             ensure!(saved.iter().any(|line| line.contains(version)), "{saved:#?}");
@@ -143,6 +144,16 @@ fn recover(platform: &Platform, app: &str, time: &str, count: &str) -> anyhow::R
     Ok(())
 }
 
+fn read_from_replica(platform: &Platform) -> anyhow::Result<()> {
+    platform.flynn(&["-a", SHOP, "pg", "read-only", "add"])?;
+    let url = platform.flynn(&["-a", SHOP, "pg", "url", "--replica", "--read-only"])?;
+    let select = ["-a", SHOP, "pg", "psql", "--", url.trim(), "-Atc", "SELECT pg_is_in_recovery()"];
+    ensure!(platform.flynn(&select)?.trim() == "t", "the URL does not lead to a replica");
+    let log = platform.flynn(&["-a", SHOP, "pg", "log", "-n", "1000"])?;
+    ensure!(log.contains("ready to accept"), "{log}");
+    Ok(())
+}
+
 /// What a restore must keep of the servers and of the apps' databases.
 async fn describe(platform: &Platform) -> anyhow::Result<Vec<String>> {
     let mut lines = Vec::new();
@@ -150,6 +161,8 @@ async fn describe(platform: &Platform) -> anyhow::Result<Vec<String>> {
         let TeamServer { name, team, kind, version, memory, disk, resources, .. } = server;
         lines.push(format!("{name} {team} {kind:?} {version} {memory} {disk} {resources:?}"));
     }
+    let reader = platform.flynn(&["-a", SHOP, "pg", "url", "--read-only"])?;
+    lines.push(platform.flynn(&["-a", SHOP, "pg", "psql", "--", reader.trim(), "-Atc", SUM])?);
     for app in [SHOP, LEGACY] {
         lines.push(platform.flynn(&["-a", app, "env", "get", "PGHOST"])?);
         lines.extend([platform.sql(app, PROPERTIES)?, platform.sql(app, SUM)?]);

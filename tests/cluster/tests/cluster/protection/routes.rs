@@ -154,6 +154,14 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps/{app}/jobs/{id}/copy", Safe("it refuses every system app")),
     ("POST", "/apps/{app}/deploy", Destructive(|app| empty_release(app, "/deploy"))),
     ("POST", "/apps/{app}/resources/{id}/reset", Destructive(resets)),
+    ("POST", "/apps/{app}/resources/{id}/sessions/close", Safe("components reconnect")),
+    ("POST", "/apps/{app}/resources/{id}/console-login", Safe("it changes nothing of the owner")),
+    ("PUT", "/apps/{app}/resources/{id}/read-only-login", Safe("it refuses the platform's server")),
+    (
+        "DELETE",
+        "/apps/{app}/resources/{id}/read-only-login",
+        Safe("it refuses the platform's server"),
+    ),
     ("POST", "/apps/{app}/operations", Destructive(operations)),
     (
         "POST",

@@ -1,0 +1,220 @@
+//! Everyday work on the app's database: its sessions, slow queries, log, URLs and further logins.
+
+use std::collections::BTreeMap;
+
+use controller_api::{DatabaseLogin, LoginUrls};
+use kit_terminal::Table;
+
+use super::{Attached, Engine};
+use crate::connection::Controller;
+use crate::context::Context;
+use crate::error::requests::request_failed;
+use crate::error::{Error, Result};
+
+/// How many characters of a statement a table shows.
+const MAX_QUERY: usize = 120;
+/// With fewer free connections, the app may take the last one before a console's job has started.
+const SPARE_CONNECTIONS: u64 = 3;
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Activity {
+    /// List the sessions on the database's primary
+    Ps {
+        #[arg(long)]
+        json: bool,
+    },
+    /// Close a session, which rolls its transaction back
+    Kill {
+        /// Close all sessions of the database
+        #[arg(long, conflicts_with = "session")]
+        all: bool,
+        /// The ID of a session, as listed by ps
+        #[arg(value_name = "id", required_unless_present = "all")]
+        session: Option<String>,
+    },
+    /// Print the last lines of the database server's log
+    Log {
+        /// How many lines (default: 100)
+        #[arg(short, long, value_name = "lines")]
+        number: Option<u32>,
+    },
+    /// Print the database's URL, for use inside the cluster
+    Url {
+        /// Read from a replica, which may lag behind the primary
+        #[arg(long)]
+        replica: bool,
+        /// Use the read-only login
+        #[arg(long)]
+        read_only: bool,
+    },
+}
+
+/// The commands that only PostgreSQL has.
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum PostgresActivity {
+    /// List the statements that have taken the most time
+    SlowQueries {
+        #[arg(long)]
+        json: bool,
+    },
+    /// Manage a login that can only read
+    #[command(subcommand)]
+    ReadOnly(ReadOnly),
+}
+
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum ReadOnly {
+    /// Create the login, and print its URL
+    Add,
+    /// Remove the login, and close its sessions
+    Remove,
+}
+
+impl Activity {
+    pub(crate) async fn run(
+        self,
+        engine: &Engine,
+        db: Option<&str>,
+        context: &mut Context<'_>,
+    ) -> Result<()> {
+        let database = Attached::find(engine, db, context).await?;
+        let Attached { controller, app, id, .. } = &database;
+        match self {
+            Self::Ps { json } => sessions(&database, json, context).await,
+            Self::Kill { all, session } => {
+                let session = session.as_deref().filter(|_| !all);
+                let closed = controller.close_resource_sessions(app, id, session).await;
+                context
+                    .stdout(format!("Closed {} session(s).", closed.map_err(request_failed)?.count))
+            }
+            Self::Log { number } => {
+                let lines = controller.resource_log(app, id, number.unwrap_or(100)).await;
+                lines.map_err(request_failed)?.iter().try_for_each(|line| {
+                    let time = line.timestamp.format("%Y-%m-%dT%H:%M:%S%.6fZ");
+                    context.stdout(format!("{time} {}: {}", line.host_id, line.msg))
+                })
+            }
+            Self::Url { replica, read_only } => {
+                context.stdout(url(&database, replica, read_only).await?)
+            }
+        }
+    }
+}
+
+impl PostgresActivity {
+    pub(crate) async fn run(
+        self,
+        engine: &Engine,
+        db: Option<&str>,
+        context: &mut Context<'_>,
+    ) -> Result<()> {
+        let database = Attached::find(engine, db, context).await?;
+        let Attached { controller, app, id, .. } = &database;
+        match self {
+            Self::SlowQueries { json } => slow_queries(&database, json, context).await,
+            Self::ReadOnly(ReadOnly::Add) => {
+                controller.set_read_only_login(app, id, true).await.map_err(request_failed)?;
+                context.stdout(url(&database, false, true).await?)
+            }
+            Self::ReadOnly(ReadOnly::Remove) => {
+                controller.set_read_only_login(app, id, false).await.map_err(request_failed)?;
+                context.stdout("The database has no read-only login any more.")
+            }
+        }
+    }
+}
+
+async fn sessions(database: &Attached, json: bool, context: &mut Context<'_>) -> Result<()> {
+    let Attached { controller, app, id, .. } = database;
+    let sessions = controller.resource_sessions(app, id).await.map_err(request_failed)?;
+    if json {
+        return context.json(&sessions);
+    }
+    let mut table = Table::with_header(&[
+        "ID",
+        "CLIENT",
+        "APPLICATION",
+        "STATE",
+        "SECONDS",
+        "BLOCKED BY",
+        "QUERY",
+    ]);
+    for it in sessions {
+        let (seconds, query) = (it.seconds.to_string(), one_line(&it.query));
+        table.row([
+            it.id,
+            it.client,
+            it.application,
+            it.state,
+            seconds,
+            it.blocked_by.join(","),
+            query,
+        ]);
+    }
+    context.print(&table.render())
+}
+
+async fn slow_queries(database: &Attached, json: bool, context: &mut Context<'_>) -> Result<()> {
+    let Attached { controller, app, id, .. } = database;
+    let queries = controller.slow_queries(app, id).await.map_err(request_failed)?;
+    if json {
+        return context.json(&queries);
+    }
+    let mut table = Table::with_header(&["TOTAL MS", "CALLS", "MAX MS", "QUERY"]);
+    for it in queries {
+        let [total, max] = [it.total_ms, it.max_ms].map(|time| format!("{time:.1}"));
+        table.row([total, it.calls.to_string(), max, one_line(&it.query)]);
+    }
+    context.print(&table.render())
+}
+
+fn one_line(query: &str) -> String {
+    Vec::from_iter(query.split_whitespace()).join(" ").chars().take(MAX_QUERY).collect()
+}
+
+async fn url(database: &Attached, of_replica: bool, is_read_only: bool) -> Result<String> {
+    let Attached { controller, app, id, .. } = database;
+    let urls = controller.resource_urls(app, id).await.map_err(request_failed)?;
+    let login = if is_read_only { urls.read_only } else { Some(urls.owner) };
+    let LoginUrls { primary, replica } = login.ok_or_else(|| {
+        Error::msg("the database has no read-only login")
+            .hint("for PostgreSQL, run `flynn pg read-only add`")
+    })?;
+    let url = if of_replica { replica } else { Some(primary) };
+    url.ok_or_else(|| {
+        Error::msg("the database has no replicas to read from")
+            .hint("with three hosts, `flynn resource resize SERVER --replicas 3` adds them, except for Redis")
+    })
+}
+
+/// Gives a PostgreSQL client a temporary login if the app has used up its connections. Whatever fails here, the client
+/// can still try the app's own, and reports its refusal.
+pub(crate) async fn avoid_connection_limit(
+    controller: &Controller,
+    app: &str,
+    env: &mut BTreeMap<String, String>,
+) {
+    if let Some(DatabaseLogin { user, password }) = login_at_limit(controller, app, env).await {
+        env.extend([("PGUSER".to_owned(), user), ("PGPASSWORD".to_owned(), password)]);
+    }
+}
+
+async fn login_at_limit(
+    controller: &Controller,
+    app: &str,
+    env: &BTreeMap<String, String>,
+) -> Option<DatabaseLogin> {
+    let is_same = |it: &&controller_api::Resource| {
+        ["PGDATABASE", "PGUSER", "PGPASSWORD"]
+            .iter()
+            .all(|name| it.env.get(*name) == env.get(*name))
+    };
+    let all = controller.app_resources(app).await.ok()?;
+    let resource = all.iter().find(is_same)?;
+    let (provider, id) = (resource.provider.as_ref()?, resource.id.as_ref()?);
+    let connections = controller.resource_usage(provider.as_str(), id).await.ok()?.connections?;
+    if connections.open + SPARE_CONNECTIONS <= connections.limit? {
+        return None;
+    }
+    controller.console_login(app, id).await.ok()
+}
