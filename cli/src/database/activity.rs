@@ -37,6 +37,8 @@ pub(crate) enum Activity {
         /// How many lines (default: 100)
         #[arg(short, long, value_name = "lines")]
         number: Option<u32>,
+        #[arg(long)]
+        json: bool,
     },
     /// Print the database's URL, for use inside the cluster
     Url {
@@ -46,6 +48,9 @@ pub(crate) enum Activity {
         /// Use the read-only login
         #[arg(long)]
         read_only: bool,
+        /// Print all its URLs as JSON
+        #[arg(long, conflicts_with_all = ["replica", "read_only"])]
+        json: bool,
     },
 }
 
@@ -87,14 +92,22 @@ impl Activity {
                 context
                     .stdout(format!("Closed {} session(s).", closed.map_err(request_failed)?.count))
             }
-            Self::Log { number } => {
+            Self::Log { number, json } => {
                 let lines = controller.resource_log(app, id, number.unwrap_or(100)).await;
-                lines.map_err(request_failed)?.iter().try_for_each(|line| {
+                let lines = lines.map_err(request_failed)?;
+                if json {
+                    return context.json(&lines);
+                }
+                lines.iter().try_for_each(|line| {
                     let time = line.timestamp.format("%Y-%m-%dT%H:%M:%S%.6fZ");
                     context.stdout(format!("{time} {}: {}", line.host_id, line.msg))
                 })
             }
-            Self::Url { replica, read_only } => {
+            Self::Url { json: true, .. } => {
+                let urls = controller.resource_urls(app, id).await.map_err(request_failed)?;
+                context.json(&urls)
+            }
+            Self::Url { replica, read_only, json: false } => {
                 context.stdout(url(&database, replica, read_only).await?)
             }
         }
