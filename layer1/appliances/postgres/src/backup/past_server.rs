@@ -157,11 +157,16 @@ impl<'a> PastServer<'a> {
         let dump = self.dump(database).await?;
         let (original, copy) = (database.replace('"', "\"\""), Database::random());
         let Database { user, password, name } = &copy;
+        let locale = "SELECT quote_literal(datcollate) FROM pg_database WHERE datname = $1";
+        let locale: String =
+            sql::with_timeout(self.client.query_one(locale, &[&database])).await?.get(0);
         for statement in [
             format!("ALTER DATABASE \"{original}\" IS_TEMPLATE false"),
             format!("DROP DATABASE \"{original}\" WITH (FORCE)"),
             format!("CREATE ROLE \"{user}\" LOGIN PASSWORD {}", sql::literal(&password.0)),
-            format!("CREATE DATABASE \"{name}\" OWNER \"{user}\" TEMPLATE template0"),
+            format!(
+                "CREATE DATABASE \"{name}\" OWNER \"{user}\" TEMPLATE template0 LOCALE {locale}"
+            ),
         ] {
             self.client.batch_execute(&statement).await.map_err(LoadError::from)?;
         }
