@@ -57,11 +57,14 @@ impl std::ops::Deref for Engine {
     }
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Selection {
+// The arguments of an engine's command, which the doc comment of `A` describes.
+#[derive(Debug, clap::Parser)]
+pub(crate) struct Args<A: clap::Subcommand> {
     /// Use the database in NAME_URL, as added with flynn resource add --as NAME
     #[arg(long, global = true, value_name = "name", value_parser = parse_name)]
     pub(crate) db: Option<String>,
+    #[command(subcommand)]
+    pub(crate) action: A,
 }
 
 #[derive(Debug, clap::Args)]

@@ -1,20 +1,14 @@
 //! `flynn mongodb`: the shared database commands, for MongoDB.
 
 use crate::context::Context;
-use crate::database::{self, Console, MONGODB, Selection};
+use crate::database::{self, Console, MONGODB};
 use crate::error::Result;
 
-/// Manage MongoDB databases
-#[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(subcommand)]
-    action: Action,
-}
+pub(crate) type Args = database::Args<Action>;
 
+/// Manage MongoDB databases
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Open a MongoDB shell, or run it with the given arguments
     #[command(alias = "mongo")]
     Console(Console),
@@ -28,7 +22,7 @@ enum Action {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let db = args.selection.db.as_deref();
+    let db = args.db.as_deref();
     match args.action {
         Action::Console(console) => database::console(&MONGODB, console, db, context).await,
         Action::Shared(action) => database::run(&MONGODB, action, db, context).await,

@@ -1,20 +1,14 @@
 //! `flynn mysql`: the shared database commands, for MySQL.
 
 use crate::context::Context;
-use crate::database::{self, Console, MYSQL, Selection};
+use crate::database::{self, Console, MYSQL};
 use crate::error::Result;
 
-/// Manage MySQL databases
-#[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(subcommand)]
-    action: Action,
-}
+pub(crate) type Args = database::Args<Action>;
 
+/// Manage MySQL databases
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Open a MySQL console, or run the client with the given arguments
     Console(Console),
     /// Move the database to another server or major version
@@ -27,7 +21,7 @@ enum Action {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let db = args.selection.db.as_deref();
+    let db = args.db.as_deref();
     match args.action {
         Action::Console(console) => database::console(&MYSQL, console, db, context).await,
         Action::Shared(action) => database::run(&MYSQL, action, db, context).await,

@@ -9,20 +9,14 @@ use crate::context::Context;
 use crate::database::postgres::{Database, PROVIDER, run_dump};
 use crate::database::resource::required_id;
 use crate::database::transfer::{self, Input};
-use crate::database::{self, POSTGRES, Selection, credentials};
+use crate::database::{self, POSTGRES, credentials};
 use crate::error::Result;
 
-/// Manage PostgreSQL databases
-#[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(subcommand)]
-    action: Action,
-}
+pub(crate) type Args = database::Args<Action>;
 
+/// Manage PostgreSQL databases
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     #[command(flatten)]
     Tool(Tool),
     #[command(flatten)]
@@ -45,7 +39,7 @@ enum Action {
 
 /// Commands that run a client tool against the app's database.
 #[derive(Debug, clap::Subcommand)]
-enum Tool {
+pub(crate) enum Tool {
     /// Open a psql console, or run psql with the given arguments
     #[command(name = "console", alias = "psql")]
     Psql {
@@ -84,7 +78,7 @@ enum Tool {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let db = args.selection.db.as_deref();
+    let db = args.db.as_deref();
     match args.action {
         Action::Common(action) => action.run(&POSTGRES, db, context).await,
         Action::Move(args) => database::moves::run(&POSTGRES, args, db, context).await,

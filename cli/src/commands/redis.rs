@@ -3,20 +3,14 @@
 mod settings;
 
 use crate::context::Context;
-use crate::database::{self, Console, REDIS, Selection};
+use crate::database::{self, Console, REDIS};
 use crate::error::Result;
 
-/// Manage Redis databases
-#[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(subcommand)]
-    action: Action,
-}
+pub(crate) type Args = database::Args<Action>;
 
+/// Manage Redis databases
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Open a redis-cli console, or run redis-cli with the given arguments
     #[command(alias = "redis-cli")]
     Console(Console),
@@ -29,7 +23,7 @@ enum Action {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let db = args.selection.db.as_deref();
+    let db = args.db.as_deref();
     match args.action {
         Action::Console(console) => database::console(&REDIS, console, db, context).await,
         Action::Settings(args) => settings::run(args, db, context).await,

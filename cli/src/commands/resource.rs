@@ -10,28 +10,21 @@ use kit_ids::{OperationId, ResourceId};
 use kit_terminal::Table;
 use kit_units::format_size;
 
+use crate::arguments::options::Listing;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
-use crate::database::moves;
-use crate::database::operation;
 use crate::database::placement::{Placement, Size};
 use crate::database::resource::{explain_unknown_provider, id_of, required_id};
+use crate::database::{moves, operation};
 use crate::error::{Error, Result};
 use crate::render::ago;
 use crate::{deploy, role};
 
-/// Manage the app's databases and other resources
-#[derive(Debug, clap::Parser)]
-#[command(args_conflicts_with_subcommands = true)]
-pub(crate) struct Args {
-    #[arg(long)]
-    json: bool,
-    #[command(subcommand)]
-    action: Option<Action>,
-}
+pub(crate) type Args = Listing<Action>;
 
+/// Manage the app's databases and other resources
 #[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Action {
     /// Create a resource and add its variables to the app
     Add {
         #[command(flatten)]
@@ -102,16 +95,11 @@ enum Action {
         /// Only list the databases
         #[arg(long)]
         dry_run: bool,
-        /// Skip the confirmation
         #[arg(short, long)]
         yes: bool,
     },
-    /// List the database servers of your teams
-    Servers {
-        /// Print JSON
-        #[arg(long)]
-        json: bool,
-    },
+    /// List or remove the database servers of your teams
+    Servers(Listing<servers::Action>),
     /// Change the memory, the disk or the replicas of a team's database server
     Resize {
         #[command(flatten)]
@@ -119,18 +107,10 @@ enum Action {
         /// Name, as listed by `flynn resource servers`
         server: String,
     },
-    /// Remove a database server that has no resources, before its removed databases expire
-    RemoveServer {
-        /// Skip the confirmation
-        #[arg(short, long)]
-        yes: bool,
-        /// Name, as listed by `flynn resource servers`
-        server: String,
-    },
 }
 
 #[derive(Debug, clap::Args)]
-struct Name {
+pub(crate) struct Name {
     /// Set NAME_URL instead of the provider's variables, such as DATABASE_URL
     #[arg(long = "as", value_name = "name", value_parser = variables::parse_name)]
     alias: Option<String>,
@@ -140,9 +120,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::run(args.json, context).await,
         Some(Action::MoveShared { dry_run, yes }) => moves::run_all(dry_run, yes, context).await,
-        Some(Action::Servers { json }) => servers::list(json, context).await,
+        Some(Action::Servers(Listing { json, action: None })) => servers::list(json, context).await,
         Some(Action::Resize { size, server }) => servers::resize(&server, size, context).await,
-        Some(Action::RemoveServer { yes, server }) => servers::remove(&server, yes, context).await,
+        Some(Action::Servers(Listing {
+            action: Some(servers::Action::Remove { yes, server }),
+            ..
+        })) => servers::remove(&server, yes, context).await,
         Some(Action::Add { name, placement, locale, provider }) => {
             let options = ServerOptions { locale, ..ServerOptions::from(placement) };
             let request = OperationRequest::new(OperationKind::Add, &provider);

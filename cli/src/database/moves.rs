@@ -13,7 +13,6 @@ use crate::error::{Error, Result};
 pub(crate) struct Move {
     #[command(flatten)]
     placement: Placement,
-    /// Skip the confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -47,7 +46,7 @@ pub(crate) async fn run_all(dry_run: bool, yes: bool, context: &mut Context<'_>)
     for SharedDatabase { app, provider, resource } in &all {
         table.row([app.as_str(), *provider, resource.as_str()]);
     }
-    context.print(&table.render())?;
+    context.table(&table)?;
     if dry_run {
         return context.stderr("Nothing was changed.");
     }

@@ -172,7 +172,7 @@ async fn tokens_are_created_listed_and_revoked() {
         token.id.to_string()
     });
     let output = demo.succeeds("token create twin").await;
-    assert!(output.err.ends_with(&format!("flynn token revoke {}\n", ids[1])), "{output:?}");
+    assert!(output.err.ends_with(&format!("flynn token remove {}\n", ids[1])), "{output:?}");
     check_error(&demo.flynn("token create ci --expires 99y").await, "error: --expires ");
     check_error(&demo.flynn("token revoke twin").await, &ids[1]);
     check_error(&demo.flynn("token revoke none").await, "token \"none\" not found");

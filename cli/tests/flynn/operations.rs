@@ -94,7 +94,7 @@ async fn the_options_of_a_server_are_never_ignored() {
         ("-a shop resource add --disk 5GB redis", "does not apply to Redis"),
         ("resource resize postgres-1", "nothing to change"),
         ("resource resize --memory 2GB postgres-1", "not found"),
-        ("resource remove-server -y postgres-1", "not found"),
+        ("resource servers remove -y postgres-1", "not found"),
     ] {
         let output = user.flynn(command).await;
         assert!(output.status != 0 && output.err.contains(want), "{command}: {output:?}");

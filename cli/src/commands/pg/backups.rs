@@ -35,7 +35,7 @@ const FAILING_FOR: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(crate) struct Args {
     #[arg(long)]
     json: bool,
     #[command(subcommand)]

@@ -18,7 +18,7 @@ use crate::error::{Error, Result};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(crate) struct Args {
     /// Skip the confirmation if the app already has a database
     #[arg(short, long)]
     pub(super) yes: bool,

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
-pub(super) struct Args {
+pub(crate) struct Args {
     /// Which keys to evict when the memory is full, such as noeviction or allkeys-lru
     #[arg(long, value_name = "policy")]
     policy: Option<String>,

@@ -12,6 +12,17 @@ use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Action {
+    /// Remove a database server that has no resources, before its removed databases expire
+    Remove {
+        #[arg(short, long)]
+        yes: bool,
+        /// Name, as listed by `flynn resource servers`
+        server: String,
+    },
+}
+
 fn failed(error: ClientError) -> Error {
     Error::requiring("database servers for teams", error)
 }
@@ -39,7 +50,7 @@ pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             server.resources.len().to_string(),
         ]);
     }
-    context.print(&table.render())
+    context.table(&table)
 }
 
 /// `flynn resource resize`
@@ -66,7 +77,7 @@ pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) ->
     context.stderr(format!("Resized {name} (memory: {}, replicas: {replicas}).", Bytes(memory)))
 }
 
-/// `flynn resource remove-server`
+/// `flynn resource servers remove`
 pub(super) async fn remove(name: &str, yes: bool, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     controller.team_server(name).await.map_err(failed)?;

@@ -12,7 +12,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
 fn finding(PlainHttpClient { name, token, address, last_used_at }: &PlainHttpClient) -> Finding {
     let at = last_used_at.0.format("%Y-%m-%d %H:%M UTC");
     let replace = match token {
-        Some(id) => format!("flynn token revoke {id}"),
+        Some(id) => format!("flynn token remove {id}"),
         None => "flynn cluster key rotate".to_owned(),
     };
     Finding::warning(
@@ -50,6 +50,6 @@ mod tests {
             "cluster key authenticated over plain HTTP from 192.0.2.7 at 2030-01-02 03:04 UTC"
         );
         assert!(found[0].next[0].command.starts_with("flynn cluster key rotate "));
-        assert!(found[1].next[0].command.starts_with("flynn token revoke t1 "));
+        assert!(found[1].next[0].command.starts_with("flynn token remove t1 "));
     }
 }

@@ -84,7 +84,7 @@ async fn check_repository(db: &impl GenericClient, app: &App) -> Result<()> {
         return Ok(());
     }
     let text = format!(
-        "cannot move {name} while it has previews or uses a GitHub App: run `flynn -a {name} forge disconnect` first"
+        "cannot move {name} while it has previews or uses a GitHub App: run `flynn -a {name} forge remove` first"
     );
     Err(ApiError::conflict(text).into())
 }

@@ -71,7 +71,7 @@ pub(crate) fn check_app_deletion(app: &App) -> Result<()> {
     Err(Error::invalid(match required_types(app) {
         Some(_) if app.is_team_server() && app.database_version().is_some() => format!(
             "cannot delete {name}: it is part of the platform and holds a team's databases. Once it has none, run \
-             `flynn resource remove-server {name}`"
+             `flynn resource servers remove {name}`"
         ),
         Some(_) if app.meta.contains_key(META_DATABASE_OF) => format!(
             "cannot delete {name}: it is part of the platform and holds the data of a resource. To remove \

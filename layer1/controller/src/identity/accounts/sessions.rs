@@ -85,7 +85,7 @@ pub(super) async fn start_from(
 pub(crate) async fn logout(controller: Controller, caller: Caller) -> Result<Json<Value>> {
     let Some(session) = caller.token().filter(|token| token.is_session) else {
         let text =
-            "this credential is not a login session: revoke a token with `flynn token revoke`";
+            "this credential is not a login session: revoke a token with `flynn token remove`";
         return Err(Error::invalid(text));
     };
     let mut client = controller.client().await?;

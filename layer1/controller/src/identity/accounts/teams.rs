@@ -106,7 +106,7 @@ pub(crate) async fn delete(
         return Err(ApiError::conflict(text).into());
     }
     if store::groups::count(change.tx(), &name).await? > 0 {
-        let text = format!("team {name:?} still has groups: delete them with `flynn group delete`");
+        let text = format!("team {name:?} still has groups: delete them with `flynn group remove`");
         return Err(ApiError::conflict(text).into());
     }
     if !store::variables::of_team(change.tx(), &name).await?.is_empty() {

@@ -48,7 +48,7 @@ pub(crate) async fn create(
     if let Some(link) = store::forges::of_app(&client, &store::apps::id(&app)?).await? {
         let (name, url) = (&app.name, link.settings.repository.web_url());
         let text = format!(
-            "{name} is already connected to {url}: use `flynn forge update`, or `flynn forge disconnect` before you connect another URL"
+            "{name} is already connected to {url}: use `flynn forge update`, or `flynn forge remove` before you connect another URL"
         );
         return Err(ApiError::object_exists(text).into());
     }

@@ -137,7 +137,7 @@ pub(crate) async fn remove(
     if let Some(link) = store::forges::of_hook(change.tx(), &app.id).await?.first() {
         let name = store::apps::find_any(change.tx(), link.app.as_str()).await?.name;
         let text = format!(
-            "{name} deploys with this GitHub App: run `flynn -a {name} forge disconnect` first"
+            "{name} deploys with this GitHub App: run `flynn -a {name} forge remove` first"
         );
         return Err(ApiError::conflict(text).into());
     }

@@ -75,7 +75,7 @@ async fn a_github_app_serves_only_the_admins_of_its_team() {
         "Install the App",
     );
     assert_eq!(it.connect(&it.admin, picked).await.json()["link"]["webhook_url"], url);
-    assert_refused(&it.admin.delete(&format!("{APPS}/{id}")).await, 409, "forge disconnect");
+    assert_refused(&it.admin.delete(&format!("{APPS}/{id}")).await, 409, "forge remove");
 
     let mut other = push('0', 'b');
     other["repository"]["id"] = json!(8);
