@@ -52,6 +52,9 @@ pub(crate) enum Activity {
         #[arg(long, conflicts_with_all = ["replica", "read_only"])]
         json: bool,
     },
+    /// Manage a login that can only read
+    #[command(subcommand)]
+    ReadOnly(ReadOnly),
 }
 
 /// The commands that only PostgreSQL has.
@@ -62,9 +65,6 @@ pub(crate) enum PostgresActivity {
         #[arg(long)]
         json: bool,
     },
-    /// Manage a login that can only read
-    #[command(subcommand)]
-    ReadOnly(ReadOnly),
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -108,7 +108,15 @@ impl Activity {
                 context.json(&urls)
             }
             Self::Url { replica, read_only, json: false } => {
-                context.stdout(url(&database, replica, read_only).await?)
+                context.stdout(url(engine, &database, replica, read_only).await?)
+            }
+            Self::ReadOnly(ReadOnly::Add) => {
+                controller.set_read_only_login(app, id, true).await.map_err(request_failed)?;
+                context.stdout(url(engine, &database, false, true).await?)
+            }
+            Self::ReadOnly(ReadOnly::Remove) => {
+                controller.set_read_only_login(app, id, false).await.map_err(request_failed)?;
+                context.stdout("The database has no read-only login any more.")
             }
         }
     }
@@ -121,19 +129,8 @@ impl PostgresActivity {
         db: Option<&str>,
         context: &mut Context<'_>,
     ) -> Result<()> {
-        let database = Attached::find(engine, db, context).await?;
-        let Attached { controller, app, id, .. } = &database;
-        match self {
-            Self::SlowQueries { json } => slow_queries(&database, json, context).await,
-            Self::ReadOnly(ReadOnly::Add) => {
-                controller.set_read_only_login(app, id, true).await.map_err(request_failed)?;
-                context.stdout(url(&database, false, true).await?)
-            }
-            Self::ReadOnly(ReadOnly::Remove) => {
-                controller.set_read_only_login(app, id, false).await.map_err(request_failed)?;
-                context.stdout("The database has no read-only login any more.")
-            }
-        }
+        let Self::SlowQueries { json } = self;
+        slow_queries(&Attached::find(engine, db, context).await?, json, context).await
     }
 }
 
@@ -185,13 +182,18 @@ fn one_line(query: &str) -> String {
     Vec::from_iter(query.split_whitespace()).join(" ").chars().take(MAX_QUERY).collect()
 }
 
-async fn url(database: &Attached, of_replica: bool, is_read_only: bool) -> Result<String> {
+async fn url(
+    engine: &Engine,
+    database: &Attached,
+    of_replica: bool,
+    is_read_only: bool,
+) -> Result<String> {
     let Attached { controller, app, id, .. } = database;
     let urls = controller.resource_urls(app, id).await.map_err(request_failed)?;
     let login = if is_read_only { urls.read_only } else { Some(urls.owner) };
     let LoginUrls { primary, replica } = login.ok_or_else(|| {
         Error::msg("the database has no read-only login")
-            .hint("for PostgreSQL, run `flynn pg read-only add`")
+            .hint(format!("run `flynn {} read-only add`", engine.command))
     })?;
     let url = if of_replica { replica } else { Some(primary) };
     url.ok_or_else(|| {

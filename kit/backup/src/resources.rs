@@ -22,7 +22,7 @@ pub struct ResourceEntry {
     /// The settings of a PostgreSQL database's role, which its dump lacks.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub role_settings: BTreeMap<String, String>,
-    /// Whether a PostgreSQL database has a read-only login.
+    /// Whether the database has a read-only login.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_read_only_login: bool,
     /// Why it could not be dumped. Its entry is missing or incomplete then.

@@ -7,6 +7,7 @@ mod directory;
 mod dump;
 mod load;
 mod moves;
+mod reader;
 mod reset;
 mod restore;
 mod rotation;
@@ -19,9 +20,9 @@ use std::time::{Duration, Instant};
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, DatabaseSession, Description, DirectoryFormat,
-    Inventory, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage,
-    Result, Secret, failure,
+    ApiError, Connections, Creation, Database, DatabaseLogin, DatabaseSession, Description,
+    DirectoryFormat, Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned,
+    RemovedResource, ResourceUsage, Result, Secret, failure,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -309,6 +310,14 @@ impl Provider for MongoDb {
         self.kill_operations(resource, session).await
     }
 
+    async fn login(
+        &self,
+        resource: &Provisioned,
+        request: LoginRequest,
+    ) -> Result<Option<DatabaseLogin>> {
+        self.run_login_request(resource, request).await
+    }
+
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
         self.replace_user(resource, password).await
     }
@@ -318,6 +327,7 @@ impl Provider for MongoDb {
         let mut admin = self.admin().await?;
         // The user goes first, so that a database that is still in use never expires. Open connections lose access too.
         ignore(code::USER_NOT_FOUND, admin.run(&name, json!({"dropUser": user})).await)?;
+        reader::remove(&mut admin, &name, &user).await?;
         let filter = json!({"_id": name, "user": user, "removed_at": null});
         update_record(&mut admin, filter, json!({"removed_at": chrono::Utc::now().to_rfc3339()}))
             .await?;

@@ -7,6 +7,8 @@ use crate::wire::{self, Connection, code, ignore};
 
 /// The administrator, defined in the database `admin`.
 pub(crate) const ADMIN: &str = "flynn";
+/// What the name of a resource's read-only login adds to that of its owner.
+pub(crate) const READER: &str = "_read";
 /// The database from which consoles load the shell. It is the only service of the platform that they can reach.
 pub(crate) const CONSOLE_DATABASE: &str = "flynn_console";
 pub(crate) const CONSOLE_COLLECTION: &str = "packages";

@@ -16,6 +16,8 @@ pub(crate) const SYNC: &str = "flynn_sync";
 
 /// The prefix of the account that dumps a resource. Unlike these, it is replicated.
 pub(crate) const DUMPER: &str = "dump";
+/// What the name of a resource's read-only login adds to that of its owner. It is replicated too.
+pub(crate) const READER: &str = "_read";
 
 /// A password for one purpose. Replication allows 32 characters.
 pub(crate) fn derive(password: &Secret, purpose: &str) -> String {

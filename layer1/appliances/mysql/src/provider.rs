@@ -6,6 +6,7 @@ mod dump;
 mod load;
 mod moves;
 mod objects;
+mod reader;
 mod reset;
 mod rewrite;
 mod rotation;
@@ -20,9 +21,9 @@ use std::time::Duration;
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, DatabaseSession, Description, Inventory, MoveStep,
-    Output, Progress, Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret,
-    failure,
+    ApiError, Connections, Creation, Database, DatabaseLogin, DatabaseSession, Description,
+    Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource,
+    ResourceUsage, Result, Secret, failure,
 };
 use kit_tasks::{Running, Tasks};
 
@@ -207,11 +208,10 @@ impl Defaults {
 
 /// Whether the disk guard has restricted a database.
 async fn is_restricted(server: &mut Connection, name: &str) -> Result<bool> {
-    Ok(server
-        .row(&format!("SELECT MAX(Insert_priv = 'N') FROM mysql.db WHERE Db = '{name}'"))
-        .await?
-        .at(0)
-        == "1")
+    let query = format!(
+        "SELECT MAX(Insert_priv = 'N' AND Delete_priv = 'Y') FROM mysql.db WHERE Db = '{name}'"
+    );
+    Ok(server.row(&query).await?.at(0) == "1")
 }
 
 impl Provider for Databases {
@@ -270,6 +270,14 @@ impl Provider for Databases {
         self.kill_sessions(&resource.id, session).await
     }
 
+    async fn login(
+        &self,
+        resource: &Provisioned,
+        request: LoginRequest,
+    ) -> Result<Option<DatabaseLogin>> {
+        self.run_login_request(resource, request).await
+    }
+
     async fn rotate(&self, resource: &Provisioned, password: Secret) -> Result<Provisioned> {
         self.replace_password(&resource.id, password).await
     }
@@ -280,6 +288,7 @@ impl Provider for Databases {
         let mut server = self.connect_and_lock(&name).await?;
         server.execute(format!("ALTER USER IF EXISTS `{user}` ACCOUNT LOCK")).await?;
         server.execute(format!("KILL USER `{user}`")).await?;
+        reader::remove(&mut server, &user).await?;
         let mark = "UPDATE flynn.resources SET removed_at = COALESCE(removed_at, UNIX_TIMESTAMP())";
         Ok(server.execute(format!("{mark} WHERE name = '{name}'")).await?)
     }
@@ -319,6 +328,7 @@ impl Provider for Databases {
         // An unfinished restore must not prevent this. Its staging database is removed like any other.
         let mut server = self.connect_and_lock(&name).await?;
         server.execute(format!("DROP USER IF EXISTS `{DUMPER}{name}`")).await?;
+        reader::remove(&mut server, &user).await?;
         drop_database(&mut server, &user, &name).await?;
         Ok(server.execute(format!("DELETE FROM flynn.resources WHERE name = '{name}'")).await?)
     }

@@ -82,7 +82,11 @@ async fn check(
         baselines.clear();
     }
     let all = connection.admin(json!({"usersInfo": {"forAllDBs": true}})).await?;
-    for user in items(&all["users"]).iter().filter(|user| user["db"] != "admin") {
+    for user in items(&all["users"]) {
+        // Restricting a read-only login would give it the roles of an owner.
+        if user["db"] == "admin" || text(&user["user"]).ends_with(users::READER) {
+            continue;
+        }
         let database = text(&user["db"]);
         let stats = connection.run(database, json!({"dbStats": 1})).await?;
         let sum =

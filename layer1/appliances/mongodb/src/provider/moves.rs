@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::archive::Kind;
 use super::rotation::end_operations;
-use super::{LONG_COMMAND, MongoDb, dump, restore, size};
+use super::{LONG_COMMAND, MongoDb, dump, reader, restore, size};
 use crate::extjson::integer;
 use crate::users;
 use crate::wire::{self, Connection, Cursor};
@@ -42,9 +42,13 @@ impl MongoDb {
                 self.provision(&database).await?;
                 users::restrict(&mut admin, name, user, None).await?;
             }
+            MoveStep::Finish(source) if source.has_read_only_login => {
+                reader::add(&mut admin, &database).await?;
+            }
             // A database has no settings or statistics.
             MoveStep::Check(_) | MoveStep::Finish(_) => {}
         }
+        inventory.has_read_only_login = reader::exists(&mut admin, &database).await?;
         Ok(inventory)
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use appliance_provider::{Database, Provisioned, Result, Secret};
 use serde_json::json;
 
-use super::MongoDb;
+use super::{MongoDb, reader};
 use crate::extjson::{items, text};
 use crate::wire::{self, Connection};
 
@@ -34,6 +34,10 @@ impl MongoDb {
             admin.run(name, create).await?;
         } else {
             self.provision(&database).await?;
+        }
+        if reader::exists(&mut admin, &database).await? {
+            reader::remove(&mut admin, name, user).await?;
+            reader::add(&mut admin, &database).await?;
         }
         end_operations(&mut admin, &database).await?;
         let hello = admin.admin(json!({"hello": 1})).await?;

@@ -6,5 +6,6 @@ mod dumps;
 mod membership;
 mod packages;
 mod provider;
+mod reader;
 mod revocation;
 mod support;

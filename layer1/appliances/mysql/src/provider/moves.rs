@@ -7,7 +7,7 @@ use appliance_api::provider::{Inventory, MoveStep, Setting, SettingScope};
 use appliance_provider::{ApiError, Checksum, Database, Provisioned, Result};
 
 use super::rotation::end_sessions;
-use super::{Databases, Defaults, SIZE, find, objects, swap};
+use super::{Databases, Defaults, SIZE, find, objects, reader, swap};
 use crate::accounts::DUMPER;
 use crate::wire::{Connection, identifier, quoted};
 
@@ -46,7 +46,12 @@ impl Databases {
                 swap::set_password(&mut server, user, name, password).await?;
                 server.execute(format!("ALTER USER `{user}` ACCOUNT UNLOCK")).await?;
             }
-            MoveStep::Finish(_) => analyze(&mut self.reader(&database.name).await?).await?,
+            MoveStep::Finish(source) => {
+                if source.has_read_only_login {
+                    reader::add(&mut self.connect().await?, &database).await?;
+                }
+                analyze(&mut self.reader(&database.name).await?).await?;
+            }
         }
         Ok(Inventory::default())
     }
@@ -76,6 +81,7 @@ impl Databases {
             obstacles: obstacles.collect(),
             settings: settings.into(),
             lists_all_objects: true,
+            has_read_only_login: reader::exists(&mut server, user).await?,
             ..Inventory::default()
         })
     }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use appliance_provider::{ApiError, Database, Provisioned, Result, Secret};
 
-use super::{Databases, find, swap};
+use super::{Databases, find, reader, swap};
 use crate::accounts::{ADMIN, DUMPER};
 use crate::wire::{Connection, identifier, quoted};
 
@@ -28,6 +28,7 @@ impl Databases {
         find(&mut server, id, "1").await?;
         server.execute("SET lock_wait_timeout = 10").await?;
         server.execute(format!("ALTER USER `{user}` ACCOUNT LOCK")).await?;
+        reader::lock(&mut server, &user).await?;
         let started = Instant::now();
         while !lock_out(&mut server, &user, &name).await? {
             if started.elapsed() > TIMEOUT {
@@ -37,7 +38,11 @@ impl Databases {
         // During a swap, the account gets a password that nobody has.
         swap::set_password(&mut server, &user, &name, &password).await?;
         server.execute(format!("ALTER USER `{user}` ACCOUNT UNLOCK")).await?;
-        Ok(self.provisioned(&Database { user, password, name }))
+        let database = Database { user, password, name };
+        if reader::exists(&mut server, &database.user).await? {
+            reader::add(&mut server, &database).await?;
+        }
+        Ok(self.provisioned(&database))
     }
 }
 

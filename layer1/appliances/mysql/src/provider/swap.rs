@@ -16,7 +16,9 @@ use super::load::{disk_full, invalid, is_permanent, load};
 use super::objects::{self, Object, not_restored};
 use super::tables::{move_tables, tables};
 use super::warnings::{Warnings, excerpt};
-use super::{Databases, Defaults, SLOW, create_database, drop_database, find, is_restricted};
+use super::{
+    Databases, Defaults, SLOW, create_database, drop_database, find, is_restricted, reader,
+};
 use crate::accounts::DUMPER;
 use crate::wire::{Connection, literal, password_hash};
 
@@ -222,6 +224,7 @@ impl Databases {
         server.execute(format!("KILL USER `{user}`")).await?;
         // A running dump would hold up the swap, and fail after it.
         server.execute(format!("KILL USER `{DUMPER}{name}`")).await?;
+        reader::disconnect(server, user).await?;
         server.execute(LIMIT_LOCK_WAITS).await?;
         let staging = staging_name(name);
         let defaults = Defaults::read(server, &staging).await?;

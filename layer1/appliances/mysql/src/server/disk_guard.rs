@@ -43,8 +43,10 @@ async fn check(
     sizes: &mut BTreeMap<String, u64>,
 ) -> Result<(), SqlError> {
     let mut server = Connection::open(LOCALHOST, config.port, ADMIN, &config.password.0).await?;
+    // A user who can only read is not restricted, and must not get more when restrictions are lifted.
     let grants = format!(
-        "SELECT Db, User, Insert_priv FROM mysql.db WHERE User NOT LIKE '{DUMPER}%' AND NOT @@read_only"
+        "SELECT Db, User, Insert_priv FROM mysql.db WHERE User NOT LIKE '{DUMPER}%' \
+         AND 'Y' IN (Insert_priv, Delete_priv) AND NOT @@read_only"
     );
     for grant in server.query(&grants).await? {
         let (name, is_restricted) = (grant.at(0), grant.at(2) == "N");

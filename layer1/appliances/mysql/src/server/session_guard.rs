@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use super::data::Data;
 use super::{Config, LOCALHOST};
-use crate::accounts::ADMIN;
+use crate::accounts::{ADMIN, READER};
 use crate::wire::{Connection, SqlError};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const PASSWORDS: &str = "SELECT owner, authentication_string, name FROM flynn.resources JOIN mysql.user ON BINARY User = owner";
 
 pub(super) async fn run(config: Config, data: Data) {
     let (mut known, mut was_replica) = (BTreeMap::new(), false);
@@ -28,7 +27,7 @@ pub(super) async fn run(config: Config, data: Data) {
     }
 }
 
-/// Returns the password hash of each app's user. On a replica, that of a user who is not `known` counts as new.
+/// Returns the password hash of each app's user and read-only login. On a replica, one that is not `known` is new.
 async fn check(
     config: &Config,
     data: &Data,
@@ -36,10 +35,17 @@ async fn check(
 ) -> Result<BTreeMap<String, String>, SqlError> {
     let mut server = Connection::open(LOCALHOST, config.port, ADMIN, &config.password.0).await?;
     let mut passwords = BTreeMap::new();
-    for row in server.query(PASSWORDS).await? {
+    let query = format!(
+        "SELECT User, authentication_string, name, BINARY User = owner FROM flynn.resources \
+         JOIN mysql.user ON BINARY User = owner OR BINARY User = CONCAT(owner, '{READER}')"
+    );
+    for row in server.query(&query).await? {
         let (user, hash) = (row.at(0), row.at(1));
-        if known.get(user).map_or_else(|| !data.is_primary(), |old| old != hash) {
+        let is_new = known.get(user).map_or_else(|| !data.is_primary(), |old| old != hash);
+        if is_new {
             server.execute(format!("KILL USER `{user}`")).await?;
+        }
+        if is_new && row.at(3) == "1" {
             let visitors = format!(
                 "SELECT DISTINCT user FROM information_schema.processlist \
                  WHERE db = '{}' AND user <> '{user}' AND user REGEXP '^[0-9a-f]{{32}}$'",
@@ -50,6 +56,9 @@ async fn check(
             }
         }
         passwords.insert(user.to_owned(), hash.to_owned());
+    }
+    for removed in known.keys().filter(|user| !passwords.contains_key(*user)) {
+        server.execute(format!("KILL USER `{removed}`")).await?;
     }
     Ok(passwords)
 }

@@ -6,6 +6,7 @@ mod dumps;
 mod engine;
 mod moves;
 mod newer;
+mod reader;
 mod resources;
 mod revocation;
 mod support;

@@ -85,9 +85,12 @@ async fn change_reader(
 ) -> Result<()> {
     let (_, provider, resource) = find_of_app(controller, caller, app, id, Need::Owner).await?;
     if !can_have_reader(controller, &provider, &resource).await? {
-        return Err(Error::invalid(
-            "only a PostgreSQL database on a team's server can have a read-only login: `flynn pg move` moves one there",
-        ));
+        return Err(Error::invalid(match engine_with_readers(&provider) {
+            Some(DatabaseEngine { command, .. }) => format!(
+                "only a database on a team's server can have a read-only login: `flynn {command} move` moves it there"
+            ),
+            None => "only PostgreSQL, MySQL and MongoDB have a read-only login".to_owned(),
+        }));
     }
     // A move has already copied whether the login exists.
     refuse_busy(&controller.client().await?, &resource).await?;
@@ -101,7 +104,11 @@ async fn can_have_reader(
 ) -> Result<bool> {
     let id = resource.id.as_ref().ok_or(Error::NotFound)?;
     let server = store::resources::server_of(&controller.client().await?, id).await?;
-    Ok(server.is_some() && provider.name == DatabaseEngine::POSTGRES.provider)
+    Ok(server.is_some() && engine_with_readers(provider).is_some())
+}
+
+fn engine_with_readers(provider: &Provider) -> Option<DatabaseEngine> {
+    DatabaseEngine::find(&provider.name).filter(|engine| *engine != DatabaseEngine::REDIS)
 }
 
 async fn request(

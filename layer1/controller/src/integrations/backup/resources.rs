@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use appliance_api::provider::{MoveStep, ProviderClient, SettingScope};
 use appliance_api::transfer::Event;
-use controller_api::{Provider, Resource};
+use controller_api::{DatabaseEngine, Provider, Resource};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use kit_backup::{RESOURCES, ResourceEntry, Splitter, Writer};
@@ -138,7 +138,7 @@ async fn list(
     Ok(all)
 }
 
-/// Returns the provider that has the resource. For PostgreSQL on a team's server, it describes the roles in `entry`.
+/// Returns the provider that has the resource. On a team's server, it describes the roles in `entry`.
 async fn locate(
     controller: &Controller,
     provider: &Provider,
@@ -148,7 +148,8 @@ async fn locate(
     let client = provisioning::client_of(controller, provider, &resource.external_id).await;
     let client = client.map_err(|error| error.message().to_owned())?;
     let server = resource.database_service().unwrap_or_default();
-    if provider.name != DATABASE || !server.starts_with("postgres-") {
+    let shared = DatabaseEngine::find(&provider.name).and_then(|engine| engine.service);
+    if !shared.is_some_and(|shared| server.starts_with(&format!("{shared}-"))) {
         return Ok(client);
     }
     let (resource, timeout) = (resource.provisioned(), controller.config().dump_idle_timeout);

@@ -49,6 +49,7 @@ struct ActivityPage {
     page: AppPage,
     can_manage: bool,
     is_postgres: bool,
+    can_have_reader: bool,
     /// The path of the database's page.
     back: String,
     /// The command of its engine, with `--db` if it is needed.
@@ -114,6 +115,7 @@ async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
         page,
         can_manage,
         is_postgres,
+        can_have_reader: engine != DatabaseEngine::REDIS,
         back,
         command,
         sessions,

@@ -1,0 +1,75 @@
+//! A database's read-only login. Its name and password are derived from the owner's, so nothing else is stored.
+
+use appliance_provider::{ApiError, Database, DatabaseLogin, LoginRequest, Provisioned, Result};
+
+use super::rotation::end_sessions;
+use super::{Databases, find};
+use crate::accounts::READER;
+use crate::wire::{Connection, password_hash};
+
+const CONNECTIONS: u16 = 20;
+
+impl Databases {
+    pub(super) async fn run_login_request(
+        &self,
+        resource: &Provisioned,
+        request: LoginRequest,
+    ) -> Result<Option<DatabaseLogin>> {
+        let database = Database::from_resource(resource, "MYSQL_PWD")?;
+        let mut server = match request {
+            LoginRequest::GetReadOnly => self.connect().await?,
+            _ => self.connect_and_lock(&database.name).await?,
+        };
+        find(&mut server, &resource.id, "1").await?;
+        match request {
+            LoginRequest::GetReadOnly => {
+                Ok(exists(&mut server, &database.user).await?.then(|| login(&database)))
+            }
+            LoginRequest::AddReadOnly => add(&mut server, &database).await.map(Some),
+            LoginRequest::RemoveReadOnly => {
+                remove(&mut server, &database.user).await.map(|()| None)
+            }
+            LoginRequest::Console => {
+                Err(ApiError::validation_plain("MariaDB has no separate login for consoles"))
+            }
+        }
+    }
+}
+
+fn login(Database { user, password, .. }: &Database) -> DatabaseLogin {
+    DatabaseLogin { user: format!("{user}{READER}"), password: password.derive(READER).0 }
+}
+
+pub(super) async fn exists(server: &mut Connection, owner: &str) -> Result<bool> {
+    let query = format!("SELECT 1 FROM mysql.user WHERE User = '{owner}{READER}'");
+    Ok(!server.query(&query).await?.is_empty())
+}
+
+/// Creates the login, or gives it its password and privileges again.
+pub(super) async fn add(server: &mut Connection, database: &Database) -> Result<DatabaseLogin> {
+    let reader = login(database);
+    let (user, name, hash) = (&reader.user, &database.name, password_hash(&reader.password));
+    let account = format!(
+        "`{user}` IDENTIFIED BY PASSWORD '{hash}' WITH MAX_USER_CONNECTIONS {CONNECTIONS} ACCOUNT UNLOCK"
+    );
+    server.execute(format!("CREATE USER IF NOT EXISTS {account}")).await?;
+    server.execute(format!("ALTER USER {account}")).await?;
+    server.execute(format!("GRANT SELECT, SHOW VIEW ON `{name}`.* TO `{user}`")).await?;
+    Ok(reader)
+}
+
+/// Keeps it out until the next [`add`]. A session could otherwise set a password of its own.
+pub(super) async fn lock(server: &mut Connection, owner: &str) -> Result<()> {
+    server.execute(format!("ALTER USER IF EXISTS `{owner}{READER}` ACCOUNT LOCK")).await?;
+    disconnect(server, owner).await
+}
+
+pub(super) async fn remove(server: &mut Connection, owner: &str) -> Result<()> {
+    server.execute(format!("DROP USER IF EXISTS `{owner}{READER}`")).await?;
+    disconnect(server, owner).await
+}
+
+/// Its transactions block statements that replace tables.
+pub(super) async fn disconnect(server: &mut Connection, owner: &str) -> Result<()> {
+    end_sessions(server, &format!("user = '{owner}{READER}'")).await
+}
