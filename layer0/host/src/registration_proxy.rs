@@ -20,6 +20,7 @@ use host_network::Subnet;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use http::{HeaderMap, Uri};
 use kit_http::{ApiError, ClientError, Json, Request};
+use kit_ids::JobId;
 use parking_lot::Mutex;
 use tokio::net::TcpListener;
 
@@ -101,7 +102,8 @@ fn router(host: Arc<Host>) -> Router {
         .route("/services/{service}/leader", get(look_up))
         .route("/services/{service}/meta", get(look_up).put(set_meta))
         .route("/services/{service}/instances/{id}", put(put_instance).delete(remove_instance));
-    kit_http::finish(routes.layer(Extension(Lookups::default())).with_state(host))
+    let routes = routes.layer(Extension(Lookups::default())).layer(Extension(PeerNames::default()));
+    kit_http::finish(routes.with_state(host))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,8 +128,26 @@ impl Lookups {
     }
 }
 
+/// The job that last had each address and created a service for its DNS name, and that service. Services never expire,
+/// so a job may create only one.
+#[derive(Clone, Debug, Default)]
+struct PeerNames(Arc<Mutex<BTreeMap<IpAddr, (JobId, String)>>>);
+
+impl PeerNames {
+    /// False if the job already has another name.
+    fn claim(&self, caller: &Caller, service: &str) -> bool {
+        let mut all = self.0.lock();
+        if all.get(&caller.ip).is_some_and(|(job, name)| *job == caller.job && name != service) {
+            return false;
+        }
+        all.insert(caller.ip, (caller.job.clone(), service.to_owned()));
+        true
+    }
+}
+
 /// The job that sends a request, and the discoverd to pass it on to.
 struct Caller {
+    job: JobId,
     ip: IpAddr,
     app: Option<String>,
     app_id: Option<String>,
@@ -207,7 +227,12 @@ impl Caller {
             ];
             values.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
         });
-        Ok(Self { ip, app, app_id, team, server_meta, servers, client })
+        Ok(Self { job: job.id.clone(), ip, app, app_id, team, server_meta, servers, client })
+    }
+
+    /// Whether a database server addresses the DNS name of one of its peers instead of its own service.
+    fn is_peer_name(&self, service: &str) -> bool {
+        self.server_meta.is_some() && self.app.as_deref() != Some(service)
     }
 
     fn is_of_app(&self, instance: &Instance) -> bool {
@@ -280,11 +305,15 @@ fn services_of(job: &Job) -> BTreeSet<String> {
 
 async fn add_service(
     State(host): State<Arc<Host>>,
+    Extension(names): Extension<PeerNames>,
     ConnectInfo(peer): ConnectInfo<SocketAddr>,
     Path(service): Path<String>,
     Json(config): Json<ServiceConfig>,
 ) -> Result<(), ApiError> {
     let caller = Caller::of(&host, peer, &service, Access::Write).await?;
+    if caller.is_peer_name(&service) && !names.claim(&caller, &service) {
+        return Err(ApiError::unauthorized("this job already has a DNS name"));
+    }
     caller.client.add_service(&service, config).await.map_err(|error| refusal(&error))
 }
 
@@ -304,6 +333,9 @@ async fn set_meta(
     Json(meta): Json<ServiceMeta>,
 ) -> Result<Json<ServiceMeta>, ApiError> {
     let caller = Caller::of(&host, peer, &service, Access::Manage).await?;
+    if caller.is_peer_name(&service) {
+        return Err(ApiError::unauthorized("the service of a DNS name has no state"));
+    }
     if meta.data.as_str().len() > MAX_STATE_BYTES {
         return Err(ApiError::validation(
             "data",

@@ -33,8 +33,7 @@ pub struct DatabaseServer {
 impl DatabaseServer {
     /// Whether the server may read and change a service: its own, or one that gives a peer a DNS name.
     pub fn owns(&self, service: &str) -> bool {
-        let suffix = service.strip_prefix(&self.service);
-        suffix.is_some_and(|suffix| suffix.is_empty() || crate::services::is_peer_suffix(suffix))
+        service == self.service || crate::is_peer_name(&self.service, service)
     }
 }
 

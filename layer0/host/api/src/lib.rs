@@ -94,7 +94,7 @@ pub use package::{PackageState, PackageStatus};
 pub use peers::{InvalidKey, Peer, PeerList, PublicKey};
 pub use platform_line::{PlatformLine, PlatformSource};
 pub use prefix::{InvalidTemplate, PrefixTemplate};
-pub use services::{is_database_alias, is_platform_service};
+pub use services::{is_database_alias, is_peer_name, is_platform_service};
 pub use sink::{Sink, SinkInfo};
 pub use status::{
     Capacity, Command, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, Isolation,

@@ -54,8 +54,13 @@ fn is_of_server(name: &str) -> bool {
     ENGINES.contains(&engine) && has_groups(id, &[8, 4, 4, 4, 12]) && is_known
 }
 
+/// Whether a service gives a peer of a database server its DNS name. Only MongoDB's peers have one.
+pub fn is_peer_name(server: &str, service: &str) -> bool {
+    server.starts_with("mongodb-") && service.strip_prefix(server).is_some_and(is_peer_suffix)
+}
+
 /// What follows a server's service in the DNS name of one of its peers.
-pub(crate) fn is_peer_suffix(suffix: &str) -> bool {
+fn is_peer_suffix(suffix: &str) -> bool {
     suffix.strip_prefix('-').is_some_and(|peer| has_groups(peer, &[8]))
 }
 

@@ -49,6 +49,7 @@ fn discoverd(tasks: &Tasks, listener: tokio::net::TcpListener) -> (String, Writt
     let routes = Router::new()
         .route("/services/{service}/instances/{id}", put(instance))
         .route("/services/{service}/instances", get(instances))
+        .route("/services/{service}", put(async || ()))
         .route("/services/{service}/meta", put(async || axum::Json(json!({"index": 7}))))
         .route("/services/{service}/leader", get(async || "{}"));
     let routes = kit_http::finish(routes.with_state(written.clone()));
@@ -256,7 +257,6 @@ async fn a_database_server_manages_only_its_own_service() {
     };
     for (service, status) in [
         (own.clone(), 200),
-        (format!("{own}-0a1b2c3d"), 200),
         (format!("{own}-api"), 401),
         (own.replace("1111", "2222"), 401),
         ("mongodb".to_owned(), 401),
@@ -271,6 +271,16 @@ async fn a_database_server_manages_only_its_own_service() {
     }
     assert_eq!(ask(JOB_IP, proxy, &registration(&own, "10.0.0.9:27017")).await, 400);
     assert_eq!(ask(JOB_IP, proxy, &state(&own, 70_000)).await, 400);
+    for (peer, status) in [("0a1b2c3d", 200), ("ffffffff", 401), ("0a1b2c3d", 200)] {
+        let name = format!("{own}-{peer}");
+        let create = format!(
+            "PUT /services/{name} HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\
+             content-type: application/json\r\ncontent-length: 2\r\n\r\n{{}}"
+        );
+        assert_eq!(ask(JOB_IP, proxy, &create).await, status, "{name}");
+        assert_eq!(ask(JOB_IP, proxy, &registration(&name, &addr)).await, 200, "{name}");
+        assert_eq!(ask(JOB_IP, proxy, &state(&name, 10)).await, 401, "{name}");
+    }
     let (_, instance) =
         written.lock().unwrap().iter().find(|(name, _)| *name == own).cloned().unwrap();
     assert_eq!(instance["meta"]["FLYNN_JOB_ID"], "host1-server");

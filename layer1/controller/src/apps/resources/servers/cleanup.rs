@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use appliance_api::driver::ClusterState;
 use controller_api::{App, META_DATABASE_REMOVED};
 use kit_http::ApiError;
 
@@ -104,10 +105,26 @@ async fn mark(controller: &impl Backends, server: &App, grace: Option<Duration>)
 
 async fn delete_marked(controller: &Controller, server: &App) -> Result<()> {
     Box::pin(deletion::delete_all(controller, server, &store::apps::id(server)?)).await?;
-    for service in [server.name.clone(), format!("{}-api", server.name)] {
+    let mut services = peer_names(controller, &server.name).await.unwrap_or_default();
+    services.extend([server.name.clone(), format!("{}-api", server.name)]);
+    for service in services {
         if let Err(error) = names::delete_service(controller, &service).await {
             tracing::warn!(service, error = error.message(), "cannot delete a service");
         }
     }
     Ok(())
+}
+
+/// The services that give the peers in a server's state their DNS names, such as `SERVICE.discoverd:27017`.
+async fn peer_names(controller: &Controller, server: &str) -> Option<Vec<String>> {
+    let meta = controller.config().discoverd.as_ref()?.meta(server).await.ok()??;
+    let state: ClusterState = meta.parse().ok()?;
+    let values = state.instances().flat_map(|peer| peer.meta.values());
+    let services = values.filter_map(|value| Some(value.split_once('.')?.0));
+    Some(
+        services
+            .filter(|service| host_api::is_peer_name(server, service))
+            .map(str::to_owned)
+            .collect(),
+    )
 }
