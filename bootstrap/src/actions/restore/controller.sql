@@ -32,14 +32,22 @@ DO $$ BEGIN
     END IF;
 END $$;
 
--- The data in the backup may be from any step of an operation. Only a rotation is right whatever it is. A move
--- continues too, because it may have locked its source, and copies it again unless it has switched.
-DO $$ BEGIN
+-- The data in the backup may be from any step of an operation. Only a rotation is right whatever it is.
+--
+-- A move must not touch a database that is loaded later, while operations run. That load leaves it unlocked, so the
+-- move fails before its switch, and only deploys the apps after it. A database on the platform's server is loaded
+-- already, and may be locked, so its move continues.
+DO $$ DECLARE continuing uuid[]; BEGIN
     IF to_regclass('operations') IS NOT NULL THEN
+        continuing := ARRAY(SELECT operations.id FROM operations JOIN resources ON resources.id::text = request ->> 'resource'
+            WHERE request ->> 'kind' = 'move' AND request ->> 'provider' = 'postgres' AND to_jsonb(resources.*) ->> 'server' IS NULL);
+        UPDATE operations SET progress = progress || '{"stage": "propagate"}'
+            WHERE progress ->> 'stage' = 'open' AND id <> ALL (continuing);
         UPDATE operations SET finished_at = now(), progress = NULL, report = report || jsonb_build_object(
                 'status', 'failed', 'finished_at', now(),
                 'error', 'the cluster was restored from a backup: check the app''s resources and variables')
-            WHERE finished_at IS NULL AND request ->> 'kind' NOT IN ('rotate', 'move');
+            WHERE finished_at IS NULL AND request ->> 'kind' <> 'rotate' AND id <> ALL (continuing)
+                AND NOT (request ->> 'kind' = 'move' AND progress ->> 'stage' IN ('propagate', 'deprovision'));
     END IF;
     IF to_regclass('compose_operations') IS NOT NULL THEN
         UPDATE compose_operations SET finished_at = now(), request = NULL, progress = NULL,

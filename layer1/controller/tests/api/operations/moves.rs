@@ -10,6 +10,7 @@ use serde_json::json;
 use super::interruptions::{Kill, TRAP, start_and_kill};
 use super::texts;
 use super::world::{DATA, World};
+use crate::schedules::lifecycle::RESTORE;
 
 /// Which of the servers let the app write.
 fn writable(world: &World<'_>, servers: [&FakeProvider; 2]) -> [bool; 2] {
@@ -178,6 +179,34 @@ async fn a_copy_reaches_another_server() {
     let copy = cluster.api().copy_resource("postgres", &ids[0], &ids[1]).await.unwrap();
     copy.finish(|_| {}).await.unwrap();
     assert_eq!(data(&world, &target).unwrap(), b"copied");
+}
+
+/// The restore loads the databases of teams' servers while the worker runs.
+#[tokio::test]
+async fn a_restored_cluster_moves_no_database_that_is_still_to_be_loaded() {
+    let cluster = TestCluster::start().await;
+    let switched = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let copying = World::with_jobs(&cluster, "b", [0, 0]).await;
+    let (_, old) = cluster.team_server("default", "15").await;
+    assert_eq!(copying.run(&copying.owner, &copying.request(Move)).await.status, Complete);
+    let opening = old.pause_before(Call::Unlock);
+    let first = switched.start(&switched.owner, &switched.request(Move)).await;
+    opening.reached().await;
+    cluster.team_server("default", "17").await;
+    let (mut upgrade, locking) = (copying.request(Move), old.pause_before(Call::Lock));
+    upgrade.options.version = Some("17".to_owned());
+    let second = copying.start(&copying.owner, &upgrade).await;
+    locking.reached().await;
+
+    cluster.kill_worker().await;
+    cluster.sql(&format!("BEGIN; {RESTORE} COMMIT")).await;
+    cluster.start_worker().await;
+    // Both calls are still held, so the provider would refuse any other change of these databases.
+    let done = switched.follow(first).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    assert_eq!(cluster.env(&switched.owner).await["DATABASE_URL"], moved_url(&switched));
+    let done = copying.follow(second).await;
+    assert!(done.error.as_ref().is_some_and(|it| it.contains("was restored")), "{done:?}");
 }
 
 #[tokio::test]

@@ -7,7 +7,7 @@ use super::{Fixture, rare, until};
 use crate::support::Answer;
 
 /// What a restore does to the controller's records.
-pub(super) const RESTORE: &str = concat!(
+pub(crate) const RESTORE: &str = concat!(
     "CREATE TEMPORARY TABLE given AS SELECT '{}'::jsonb AS images;\n",
     include_str!("../../../../../bootstrap/src/actions/restore/controller.sql")
 );

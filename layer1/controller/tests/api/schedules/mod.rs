@@ -2,7 +2,7 @@
 
 mod backups;
 mod faults;
-mod lifecycle;
+pub(crate) mod lifecycle;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
