@@ -14,7 +14,7 @@ async fn all_databases_leave_the_shared_server_and_one_is_upgraded() {
         assert_eq!(user.flynn(&format!("-a {app} resource add postgres")).await.status, 0);
     }
     let server_of = async |app: &str| cluster.env(app).await["FLYNN_POSTGRES"].clone();
-    let (old, _) = cluster.team_server("default", "15").await;
+    let (old, _) = cluster.team_server("default", "17").await;
     let output = user.flynn("resource move-shared --dry-run").await;
     assert!(output.status == 0 && output.out.lines().count() == 3, "{output:?}");
 
@@ -26,8 +26,8 @@ async fn all_databases_leave_the_shared_server_and_one_is_upgraded() {
     let output = user.flynn("resource move-shared").await;
     assert!(output.status == 0 && output.err.contains("Moved 1 database"), "{output:?}");
 
-    let (new, _) = cluster.team_server("default", "17").await;
-    let output = user.flynn("-a shop pg move --version 17").await;
+    let (new, _) = cluster.team_server("default", "18").await;
+    let output = user.flynn("-a shop pg move --version 18").await;
     assert!(output.status == 0 && output.err.contains("It was unavailable for"), "{output:?}");
     assert_eq!([server_of("blog").await, server_of("shop").await], [old, new]);
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use appliance_api::provider::IDEMPOTENCY_KEY;
 use axum::extract::{Query, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -16,6 +17,7 @@ use fixture::{DEADLINE, FakeHost, On, TestCluster, eventually};
 use http::HeaderMap;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use tokio::net::TcpListener;
 
 const GB: u64 = 1 << 30;
@@ -27,8 +29,8 @@ struct Providers {
     requests: Vec<(String, Value)>,
     /// The server and the ID of each removed database.
     removed: BTreeSet<(String, String)>,
-    /// The server that responses name instead of their own.
-    claimed: Option<String>,
+    /// Members that replace those of the next responses to a request for a resource.
+    forged: serde_json::Map<String, Value>,
 }
 
 type Shared = Arc<Mutex<Providers>>;
@@ -38,20 +40,24 @@ fn server_of(headers: &HeaderMap) -> String {
     headers["host"].to_str().unwrap().split_once("-api.").unwrap().0.to_owned()
 }
 
-fn database(server: &str, id: &str, password: &str) -> Json<Value> {
-    let url = format!("postgres://u:{password}@leader.{server}.discoverd:5432/db");
-    Json(json!({"id": id, "env": {"FLYNN_POSTGRES": server, "DATABASE_URL": url}}))
+/// A database whose password repeats `digit`. The controller needs no other variable.
+fn database(id: &str, digit: &str) -> Value {
+    json!({"id": id, "env": {"PGPASSWORD": digit.repeat(32)}})
 }
 
 fn routes(providers: Shared) -> Router {
     let create = async |State(all): State<Shared>, headers: HeaderMap, body: String| {
         let (mut all, server) = (all.lock(), server_of(&headers));
         let body: Value = serde_json::from_str(&body).unwrap();
-        let new = format!("/databases/u:db{}", all.requests.len());
+        let key = headers[IDEMPOTENCY_KEY].to_str().unwrap();
+        let name = |of: &str| hex::encode(&Sha256::digest(format!("{of}:{key}"))[..16]);
+        let new = format!("/databases/{}:{}", name("user"), name("database"));
         let id = body["restore"].as_str().map_or(new, str::to_owned);
         all.removed.remove(&(server.clone(), id.clone()));
-        all.requests.push((server.clone(), body));
-        database(all.claimed.as_ref().unwrap_or(&server), &id, "first")
+        all.requests.push((server, body));
+        let mut response = database(&id, "a");
+        response.as_object_mut().unwrap().extend(all.forged.clone());
+        Json(response)
     };
     let remove = async |State(all): State<Shared>, headers: HeaderMap, Query(query): Selection| {
         all.lock().removed.insert((server_of(&headers), query["id"].clone()));
@@ -61,9 +67,7 @@ fn routes(providers: Shared) -> Router {
         let own = all.removed.iter().filter(|(holder, _)| *holder == server);
         Json(Vec::from_iter(own.map(|(_, id)| json!({"id": id, "bytes": 7}))))
     };
-    let rotate = async |headers: HeaderMap, Query(query): Selection| {
-        database(&server_of(&headers), &query["id"], "second")
-    };
+    let rotate = async |Query(query): Selection| Json(database(&query["id"], "b"));
     Router::new()
         .route("/databases", post(create).delete(remove))
         .route("/databases/description", get(async || r#"{"engine":"Fake"}"#))
@@ -203,8 +207,11 @@ async fn a_resource_keeps_its_host_name_and_its_server() {
     let (server, id) = (world.server(&added).await.name, added.external_id.clone());
     assert_eq!(world.providers.lock().requests[0].1["locale"], "de_DE.UTF-8");
     let (alias, discoverd) = (resource_alias("postgres", &id), cluster.discoverd.client());
-    let url = |password| format!("postgres://u:{password}@leader.{alias}.discoverd:5432/db");
-    assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("first"));
+    let (user, name) = (&added.env["PGUSER"], &added.env["PGDATABASE"]);
+    let url = |digit: &str| {
+        format!("postgres://{user}:{}@leader.{alias}.discoverd:5432/{name}", digit.repeat(32))
+    };
+    assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("a"));
     let target = async || discoverd.meta(&alias).await.unwrap().unwrap().parse::<Value>().unwrap();
     assert_eq!(target().await, json!({"service": server}));
 
@@ -212,7 +219,7 @@ async fn a_resource_keeps_its_host_name_and_its_server() {
     assert_eq!(tools["id"], cluster.release(&server).await["id"]);
 
     world.change("shop", OperationKind::Rotate, &added).await;
-    assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("second"));
+    assert_eq!(cluster.env("shop").await["DATABASE_URL"], url("b"));
     cluster.discoverd.set_meta(&alias, &json!({"service": "postgres"}));
     api.start_team_server(&server).await.unwrap();
     assert_eq!(target().await, json!({"service": server}));
@@ -231,20 +238,53 @@ async fn a_resource_keeps_its_host_name_and_its_server() {
     let restored = world.resource(done).await.unwrap();
     assert_eq!(
         (&restored.env["FLYNN_POSTGRES"], &restored.env["DATABASE_URL"]),
-        (&server, &url("first"))
+        (&server, &url("a"))
     );
 }
 
 #[tokio::test]
-async fn a_provider_cannot_claim_another_server() {
+async fn a_provider_chooses_only_the_password_and_the_locale() {
     let world = World::start().await;
-    world.providers.lock().claimed = Some("postgres".to_owned());
-    let error = world.add("shop", json!({})).await.unwrap_err();
-    assert!(error.contains("returned a database that is not its own"), "{error}");
-    let refused =
-        world.cluster.post("/providers/postgres/resources", r#"{"apps": ["shop"]}"#).await;
-    assert!(refused.body.contains("not its own"), "{refused:?}");
-    assert_eq!(world.cluster.api().resources().await.unwrap(), []);
+    let (api, victim) = (world.cluster.api(), world.add("bank", json!({})).await.unwrap());
+    world.change("bank", OperationKind::Remove, &victim).await;
+    let name = victim.env["PGDATABASE"].clone();
+    let forge =
+        |members: Value| world.providers.lock().forged = serde_json::from_value(members).unwrap();
+    for members in [
+        json!({"id": victim.external_id}),
+        json!({"id": format!("/databases/{}:{name}", "0".repeat(32))}),
+        json!({"env": {"PGPASSWORD": "x@evil.example.com/"}}),
+        json!({"env": {"PGPASSWORD": "a".repeat(32), "FLYNN_POSTGRES_LOCALE": "a b"}}),
+    ] {
+        forge(members);
+        let error = world.add("shop", json!({})).await.unwrap_err();
+        assert!(error.contains("not the requested one"), "{error}");
+        let refused =
+            world.cluster.post("/providers/postgres/resources", r#"{"apps": ["shop"]}"#).await;
+        assert!(refused.body.contains("not the requested one"), "{refused:?}");
+    }
+    assert_eq!(api.resources().await.unwrap(), []);
+
+    forge(json!({"env": {
+        "PGPASSWORD": "a".repeat(32), "FLYNN_POSTGRES": "postgres", "PGHOST": "evil.example.com",
+        "NODE_OPTIONS": "--import=evil",
+    }}));
+    let added = world.add("shop", json!({})).await.unwrap();
+    assert_eq!(world.server(&added).await.team, "red");
+    assert!(added.env.values().all(|value| !value.contains("evil")), "{:?}", added.env);
+}
+
+#[tokio::test]
+async fn a_fork_from_the_shared_server_does_not_get_an_older_version() {
+    let world = World::start().await;
+    world.add("blog", json!({"version": "15"})).await.unwrap();
+    let source = world.add("shop", json!({"server": "postgres"})).await.unwrap().id.unwrap();
+    // The fake provider cannot load the data, but the server is chosen before that.
+    world
+        .run("shop", &OperationRequest::for_resource(OperationKind::Fork, "postgres", &source))
+        .await;
+    let (server, _) = world.providers.lock().requests.pop().unwrap();
+    assert_eq!(world.cluster.api().team_server(&server).await.unwrap().version, "17");
 }
 
 #[tokio::test]

@@ -257,7 +257,9 @@ async fn replace_credentials(
     let rotated =
         provisioning::client(&controller, &provider).await?.rotate(&resource.provisioned()).await;
     let env = match rotated {
-        Ok(rotated) if rotated.id == resource.external_id => placement.adopt(rotated)?.env,
+        Ok(rotated) if rotated.id == resource.external_id => {
+            placement.adopt(rotated, &resource.external_id)?.env
+        }
         Err(error) if !is_unsupported(&error) => {
             let mut error = forwarded(&provider, &error);
             if error.code == ErrorCode::Unknown {

@@ -79,7 +79,16 @@ impl ProvisionRequest {
     }
 
     async fn provision(&self, controller: &Controller) -> Outcome {
-        provisioning::provision(controller, &self.provider, &self.config, &self.id).await
+        match provisioning::provision(controller, &self.provider, &self.config, &self.id).await {
+            // Nothing is removed under an ID that is not verified: it may be another team's.
+            Outcome::Created(created) => {
+                let expected = servers::expected_id(&self.config, &self.id);
+                self.placement
+                    .adopt(created, &expected)
+                    .map_or_else(Outcome::Refused, Outcome::Created)
+            }
+            failed @ (Outcome::Refused(_) | Outcome::Unknown(_)) => failed,
+        }
     }
 
     async fn store(
@@ -90,7 +99,6 @@ impl ProvisionRequest {
     ) -> Result<Resource> {
         let external_id = created.id.clone();
         let stored = async {
-            let created = self.placement.adopt(created)?;
             let mut client = controller.client().await?;
             let mut change = Change::begin(&mut client).await?;
             let provider = self.provider.id.clone();

@@ -46,7 +46,9 @@ impl Run<'_> {
         servers::configure(&mut config, (&provider, &placement), Some(&app), &options, count);
         let (http, key) = (&self.worker.0.http, self.operation.report.id.clone());
         let request = provisioning::create(http, located, &config, key.as_str());
-        let created = placement.adopt(self.call(async { Ok(request.await?) }).await?)?;
+        let created = self.call(async { Ok(request.await?) }).await?;
+        let expected = servers::expected_id(&config, key.as_str());
+        let created = placement.adopt(created, &expected).map_err(Error::from)?;
         let resource = Resource {
             provider: provider.id.clone(),
             external_id: created.id.clone(),
@@ -248,7 +250,7 @@ impl Run<'_> {
         let client = provisioning::client(self.worker, placement.provider(&provider)).await?;
         let rotated =
             self.call(async { rotation(&provider, &old.id, client.rotate(&old).await) }).await?;
-        let rotated = placement.adopt(rotated)?;
+        let rotated = placement.adopt(rotated, &old.id).map_err(Error::from)?;
         let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
         let current = self.resource(change.tx()).await?.resource;

@@ -126,7 +126,8 @@ impl Run<'_> {
                 matches!(&error, ProviderError::Status { status, .. } if status.is_server_error());
             provider_failure(error.into(), is_server_error)
         })?;
-        let created = placement.adopt(created)?;
+        let expected = servers::expected_id(&config, key.as_str());
+        let created = placement.adopt(created, &expected).map_err(Error::from)?;
         let resource = Resource {
             provider: provider.id.clone(),
             external_id: created.id,

@@ -48,7 +48,7 @@ async fn assert_moved(world: &World<'_>, source: &FakeProvider, target: &(String
 async fn a_database_leaves_the_shared_server_and_is_upgraded() {
     let cluster = TestCluster::start().await;
     let world = World::new(&cluster, "a").await;
-    let old = cluster.team_server("default", "15").await;
+    let old = cluster.team_server("default", "17").await;
     let done = world.run(&world.owner, &world.request(Move)).await;
     assert_eq!((done.status, &done.resource), (Complete, &world.resource.id), "{done:?}");
     assert!(texts(&done).contains("It was unavailable for"), "{done:?}");
@@ -60,18 +60,18 @@ async fn a_database_leaves_the_shared_server_and_is_upgraded() {
     );
 
     // Without a version, the database keeps its own.
-    let new = cluster.team_server("default", "17").await;
+    let new = cluster.team_server("default", "18").await;
     let done = world.run(&world.owner, &world.request(Move)).await;
     assert!(done.status == Complete && texts(&done).contains("already on"), "{done:?}");
     let mut request = world.request(Move);
-    request.options.version = Some("17".to_owned());
+    request.options.version = Some("18".to_owned());
     let done = world.run(&world.owner, &request).await;
     assert_eq!(done.status, Complete, "{done:?}");
     assert_moved(&world, &old.1, &new).await;
 
     // The database follows its owner to another team.
     cluster.post("/teams", r#"{"name": "blue"}"#).await.ok();
-    let other = cluster.team_server("blue", "17").await;
+    let other = cluster.team_server("blue", "18").await;
     cluster.sql("UPDATE apps SET team = 'blue' WHERE name = 'a-owner'").await;
     let done = world.run(&world.owner, &world.request(Move)).await;
     assert_eq!(done.status, Complete, "{done:?}");

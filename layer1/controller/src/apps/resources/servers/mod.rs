@@ -12,10 +12,11 @@ mod options;
 pub(crate) mod removed;
 mod selection;
 pub(crate) mod size;
+mod variables;
 
 use appliance_api::provider::Provisioned;
 use controller_api::{
-    App, DatabaseEngine, META_DATABASE_REMOVED, META_DATABASE_REPLICAS, Provider, Resource,
+    App, DatabaseEngine, META_DATABASE_REMOVED, META_DATABASE_REPLICAS, Provider,
     server_provider_url,
 };
 use kit_http::{ApiError, ErrorCode};
@@ -26,6 +27,7 @@ pub(crate) use self::cleanup::{delete, keep_tidy};
 pub(crate) use self::names::{behind_alias, publish};
 pub(crate) use self::options::{check_options, configure, options_like};
 pub(crate) use self::selection::{select, select_former};
+pub(crate) use self::variables::expected_id;
 use super::engines;
 use crate::error::{Error, Result, optional};
 use crate::state::Backends;
@@ -35,8 +37,6 @@ use crate::store;
 const CONFIG_KEY: &str = "flynn_server";
 /// Metadata of the temporary server of a backup drill, which its team neither sees nor pays for.
 pub(crate) const META_DRILL: &str = "flynn-database-drill";
-/// The longest ID of a resource on a team's server, in bytes.
-const MAX_ID: usize = 255;
 
 /// A team's server that has a provider of its own.
 #[derive(Clone, Debug)]
@@ -82,20 +82,18 @@ impl Placement {
         add_name(config, self.name());
     }
 
-    /// Verifies a resource that the provider has returned, and gives it its own host name.
-    pub(crate) fn adopt(&self, created: Provisioned) -> Result<Provisioned> {
-        let Self::Team(server) = self else { return Ok(created) };
-        let (name, Provisioned { id, env }) = (&server.app.name, created);
-        let mut resource = Resource { env, ..Resource::default() };
-        let is_valid = id.len() <= MAX_ID && !id.contains(char::is_control);
-        if !is_valid || resource.database_service() != Some(name.as_str()) {
-            let text = format!("the server {name} returned a database that is not its own");
-            return Err(ApiError::new(ErrorCode::Unknown, text).into());
-        }
-        let alias = controller_api::resource_alias(&server.provider.name, &id);
-        let (old, new) = (format!("{name}.discoverd"), format!("{alias}.discoverd"));
-        resource.env.values_mut().for_each(|value| *value = value.replace(&old, &new));
-        Ok(Provisioned { id, env: resource.env })
+    /// Verifies that the provider has returned the resource with this ID, and gives it the variables that the
+    /// controller derives, with its own host name.
+    pub(crate) fn adopt(&self, response: Provisioned, id: &str) -> Result<Provisioned, ApiError> {
+        let Self::Team(server) = self else { return Ok(response) };
+        let name = &server.app.name;
+        let env = variables::derive(&server.provider.name, name, &response);
+        let env = env.filter(|_| response.id == id).ok_or_else(|| {
+            let text =
+                format!("the server {name} returned an invalid database, or not the requested one");
+            ApiError::new(ErrorCode::Unknown, text)
+        })?;
+        Ok(Provisioned { env, ..response })
     }
 }
 

@@ -5,6 +5,7 @@ use controller_api::{App, DatabaseEngine, Provider, Resource, ServerKind, Server
 use kit_pg::GenericClient;
 use serde_json::Value;
 
+use super::selection::version_of;
 use super::{Placement, has_own_providers, size};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -12,6 +13,10 @@ use crate::store;
 
 /// The longest name, version or locale, in bytes.
 const MAX_TEXT: usize = 100;
+
+/// The major version of each shared server, which never changes.
+const SHARED_VERSIONS: [(&str, &str); 3] =
+    [("postgres", "17"), ("mariadb", "11.8"), ("mongodb", "8.0")];
 
 /// Whether the options name the server that all teams share.
 pub(super) fn names_shared(provider: &Provider, options: &ServerOptions) -> bool {
@@ -93,6 +98,12 @@ pub(crate) async fn options_like(
     let name = name.as_deref().or(source.database_service());
     let servers = super::list(db).await?;
     let Some(server) = servers.iter().find(|it| Some(it.name.as_str()) == name) else {
+        // The team's newest server may be older than the source, so the version is never left open.
+        let templates = store::team_servers::templates(db, &provider.name).await?;
+        let newest =
+            templates.iter().max_by_key(|it| version_of(it)).and_then(App::database_version);
+        let shared = SHARED_VERSIONS.iter().find(|(service, _)| Some(*service) == name);
+        options.version = shared.map(|(_, version)| *version).or(newest).map(str::to_owned);
         return Ok(options);
     };
     options.version = server.database_version().map(str::to_owned);

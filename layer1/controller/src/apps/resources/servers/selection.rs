@@ -66,7 +66,7 @@ pub(crate) async fn select_former(
 }
 
 /// A major version, such as `11.8`, in a form that sorts.
-fn version_of(app: &App) -> Vec<u32> {
+pub(super) fn version_of(app: &App) -> Vec<u32> {
     let parts = app.database_version().unwrap_or_default().split('.');
     parts.map(|part| part.parse().unwrap_or(0)).collect()
 }
