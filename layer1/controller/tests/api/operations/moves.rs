@@ -187,14 +187,14 @@ async fn a_restored_cluster_moves_no_database_that_is_still_to_be_loaded() {
     let cluster = TestCluster::start().await;
     let switched = World::with_jobs(&cluster, "a", [0, 0]).await;
     let copying = World::with_jobs(&cluster, "b", [0, 0]).await;
-    let (_, old) = cluster.team_server("default", "15").await;
+    let (_, old) = cluster.team_server("default", "17").await;
     assert_eq!(copying.run(&copying.owner, &copying.request(Move)).await.status, Complete);
     let opening = old.pause_before(Call::Unlock);
     let first = switched.start(&switched.owner, &switched.request(Move)).await;
     opening.reached().await;
-    cluster.team_server("default", "17").await;
+    cluster.team_server("default", "18").await;
     let (mut upgrade, locking) = (copying.request(Move), old.pause_before(Call::Lock));
-    upgrade.options.version = Some("17".to_owned());
+    upgrade.options.version = Some("18".to_owned());
     let second = copying.start(&copying.owner, &upgrade).await;
     locking.reached().await;
 
