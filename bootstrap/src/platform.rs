@@ -236,7 +236,7 @@ pub(crate) fn database_server(port: u16, request: i64) -> ProcessType {
     }
 }
 
-pub(crate) fn postgres_provider(service: &str) -> ProcessType {
+fn postgres_provider(service: &str) -> ProcessType {
     let mut api = server(CORE, "postgres-api", service);
     api.resources.set(ResourceKind::TempDisk, Some(DUMP_SCRATCH), Some(DUMP_SCRATCH));
     api

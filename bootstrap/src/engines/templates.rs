@@ -9,9 +9,9 @@ use controller_api::{
 use host_api::ResourceKind;
 
 use super::{NONE, mongodb, mysql, provider_process};
-use crate::platform::{CORE, database_server, postgres_provider, process};
+use crate::platform::{CORE, database_server, process, server};
 use crate::reservations::TEAM_POSTGRES;
-use crate::steps::{Action, AppSpec, Step, app, args};
+use crate::steps::{Action, AppSpec, Step, app, args, temporary_volume};
 use crate::values::Value;
 
 /// The images that a cluster may lack. It then does not offer their versions.
@@ -40,7 +40,11 @@ pub(super) fn steps() -> Vec<Step> {
             args: args(&[CORE, "postgres"]),
             ..database_server(5432, TEAM_POSTGRES)
         },
-        api: postgres_provider,
+        // A dump is stored while it is restored, and may be as large as the server's volume.
+        api: |service| ProcessType {
+            volumes: vec![temporary_volume()],
+            ..server(CORE, "postgres-api", service)
+        },
     };
     let mariadb = Engine {
         provider: "mysql",
