@@ -13,7 +13,8 @@ use kit_backup::{RESOURCES, ResourceEntry, Splitter, Writer};
 use tokio::time::Instant;
 
 use super::archive::{ArchiveError, DATABASE, Outlet, Summary};
-use crate::apps::resources::{engines, provisioning};
+use super::budget::Budget;
+use crate::apps::resources::{engines, provisioning, servers};
 use crate::error::{Error, Result, optional};
 use crate::state::Controller;
 use crate::store;
@@ -87,7 +88,9 @@ pub(super) async fn write(
             let copied = match locate(controller, &provider, &resource, &mut entry).await {
                 Ok(client) => {
                     let idle = controller.config().dump_idle_timeout;
-                    copy(&client, &resource, &entry.entry(), idle, writer, outlet).await?
+                    let disk = server_disk(controller, &resource).await.map_err(unlisted)?;
+                    let limits = (idle, disk.map(|disk| Budget::new(disk, idle)));
+                    copy(&client, &resource, &entry.entry(), limits, writer, outlet).await?
                 }
                 Err(error) => Err(error),
             };
@@ -164,6 +167,14 @@ async fn locate(
     Ok(client)
 }
 
+/// The volume size of the team's server that has the resource, if that runs its own provider.
+async fn server_disk(controller: &Controller, resource: &Resource) -> Result<Option<u64>> {
+    let (db, id) = (controller.client().await?, resource.id.as_ref().ok_or(Error::NotFound)?);
+    let Some(name) = store::resources::server_of(&db, id).await? else { return Ok(None) };
+    let Some(server) = optional(servers::find(&db, &name).await)? else { return Ok(None) };
+    Ok(Some(servers::size::of_server(&db, &server.app).await?.disk).filter(|disk| *disk > 0))
+}
+
 /// `None` if the resource was removed.
 async fn reload(controller: &Controller, resource: &Resource) -> Result<Option<Resource>> {
     let id = resource.id.as_ref().ok_or(Error::NotFound)?;
@@ -208,7 +219,7 @@ async fn copy(
     client: &ProviderClient,
     resource: &Resource,
     entry: &str,
-    idle_timeout: Duration,
+    (idle_timeout, mut budget): (Duration, Option<Budget>),
     writer: &mut Writer<Vec<u8>>,
     outlet: &mut Outlet,
 ) -> Result<Result<Vec<String>, String>, ArchiveError> {
@@ -218,10 +229,12 @@ async fn copy(
     };
     let (mut gzip, mut parts) =
         (GzEncoder::new(Vec::new(), Compression::fast()), Splitter::new(entry));
-    let mut deadline = Instant::now() + idle_timeout;
+    let (mut resumed, mut elapsed) = (Instant::now(), Duration::ZERO);
     let warnings = loop {
-        match tokio::time::timeout_at(deadline, transfer.next_event()).await {
-            Ok(Ok(Event::Data(bytes))) => gzip.write_all(&bytes)?,
+        let received = match tokio::time::timeout_at(resumed + idle_timeout, transfer.next_event())
+            .await
+        {
+            Ok(Ok(Event::Data(bytes))) => bytes,
             // These arrive even while the dump is stalled.
             Ok(Ok(Event::Progress(_))) => continue,
             Ok(Ok(Event::Done { warnings })) => break warnings,
@@ -229,12 +242,19 @@ async fn copy(
             Err(_) => {
                 return Ok(Err(format!("its dump wrote nothing for {} s", idle_timeout.as_secs())));
             }
+        };
+        gzip.write_all(&received)?;
+        let stored = std::mem::take(gzip.get_mut());
+        elapsed += resumed.elapsed();
+        let spent = budget.as_mut().map(|it| it.spend(received.len(), stored.len(), elapsed));
+        if let Some(Err(error)) = spent {
+            return Ok(Err(error));
         }
-        if let Some((name, content)) = parts.push(&std::mem::take(gzip.get_mut())) {
+        if let Some((name, content)) = parts.push(&stored) {
             writer.add(&name, &content)?;
             outlet.send(std::mem::take(writer.output())).await?;
         }
-        deadline = Instant::now() + idle_timeout;
+        resumed = Instant::now();
     };
     for (name, content) in parts.push(&gzip.finish()?).into_iter().chain(parts.end()) {
         writer.add(&name, &content)?;
