@@ -153,23 +153,18 @@ pub(crate) async fn server_of(db: &impl Db, id: &ResourceId) -> Result<Option<St
     Ok(found.flatten())
 }
 
-/// The team's server that had the database with this name at a time. `None` for a shared server or an unknown name.
+/// The team's server that had a resource at a time. `None` for a shared server.
 pub(crate) async fn server_at(
     db: &impl Db,
-    provider: &str,
-    name: &str,
+    id: &ResourceId,
     at: chrono::DateTime<chrono::Utc>,
 ) -> Result<Option<String>> {
-    if name.contains('\0') {
-        return Ok(None);
-    }
-    // A resource that was removed and restored has several rows.
     let query = "SELECT stay ->> 'server' AS server FROM resources, jsonb_array_elements(former_servers || \
-           jsonb_build_object('server', server, 'until', coalesce(deleted_at, 'infinity'))) AS stay \
-         WHERE provider_id IN (SELECT id FROM providers WHERE name = $1 AND deleted_at IS NULL) \
-           AND substring(external_id FROM '^/databases/[^:]+:(.+)$') = $2 \
-         ORDER BY (stay ->> 'until')::timestamptz <= $3, (stay ->> 'until')::timestamptz LIMIT 1";
-    let values = params! { provider, name, at };
+           jsonb_build_object('server', server, 'until', 'infinity')) AS stay \
+         WHERE id = $1::text::uuid AND (stay ->> 'until')::timestamptz > $2 \
+         ORDER BY (stay ->> 'until')::timestamptz LIMIT 1";
+    let id = id.as_str();
+    let values = params! { id, at };
     let found = super::first(db, query, values, |row| Ok(row.try_get::<_, Option<String>>(0)?));
     Ok(found.await?.flatten())
 }

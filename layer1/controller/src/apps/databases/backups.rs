@@ -6,7 +6,7 @@ use kit_http::{ApiError, ClientError, Json, encode_component};
 use kit_pg::GenericClient;
 
 use crate::apps::resources::rights::{self, Need};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::request::{AdmittedTeam, JsonBody};
@@ -70,7 +70,7 @@ pub(crate) async fn begin_restore(
     if !caller.is_cluster_admin() {
         check_restore(&client, &caller, &service, &mut request).await?;
     }
-    let url = url + restore_query(&client, &service, &team, &request).await?.as_str();
+    let url = url + restore_query(&client, &caller, &service, &team, &request).await?.as_str();
     drop(client);
     audit::note("database", &request.database);
     audit::note("at", request.at);
@@ -81,11 +81,21 @@ pub(crate) async fn begin_restore(
 /// Tells the backup service whose turn a restore takes, and which team's server had the database at that time.
 pub(crate) async fn restore_query(
     db: &impl GenericClient,
+    caller: &Caller,
     provider: &str,
     team: &str,
     request: &DatabaseRestoreRequest,
 ) -> Result<String> {
-    let server = store::resources::server_at(db, provider, &request.database, request.at.0).await?;
+    // A team's provider can give its database the name of another team's. So the server must be that of the very
+    // record on which the caller has rights.
+    let source = match find_own(db, caller, provider, &request.database).await {
+        found if caller.is_cluster_admin() => optional(found)?,
+        found => Some(found?),
+    };
+    let server = match source.and_then(|source| source.resource.id) {
+        Some(id) => store::resources::server_at(db, &id, request.at.0).await?,
+        None => None,
+    };
     let server = encode_component(&server.unwrap_or_default());
     Ok(format!("?team={}&server={server}", encode_component(team)))
 }

@@ -80,8 +80,8 @@ impl Run<'_> {
             untrusted: !caller.is_cluster_admin(),
         };
         let client = self.worker.client().await?;
-        let url =
-            url + backups::restore_query(&client, &provider.name, team, &request).await?.as_str();
+        let query = backups::restore_query(&client, caller, &provider.name, team, &request).await?;
+        let url = format!("{url}{query}");
         drop(client);
         let cause = |error: &ClientError| backups::forwarded(caller, error).message;
         if !self.operation.progress.is_uncertain {
