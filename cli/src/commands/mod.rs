@@ -72,6 +72,7 @@ mod version;
 mod volume;
 mod whoami;
 
+use self::completion::complete;
 use crate::arguments::{self, EarlyExit};
 use crate::context::Context;
 use crate::error::{Error, Result};
