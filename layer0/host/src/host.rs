@@ -136,10 +136,8 @@ pub(crate) fn is_reserved_service(job: &Job, name: &str) -> bool {
     let is_dashboard = job.is_confined() && name == host_api::DASHBOARD_SERVICE;
     let is_provider =
         job.server_service().is_some_and(|own| name.strip_suffix("-api") == Some(own));
-    host_api::is_platform_service(name)
-        && !is_dashboard
-        && !is_provider
-        && !(is_engine && is_default && is_declared())
+    let is_own = is_dashboard || is_provider || (is_engine && is_default && is_declared());
+    host_api::is_platform_service(name) && !is_own
 }
 
 /// Whether a job is confined, and the ports on which it serves confined jobs: those of the controller's API.
