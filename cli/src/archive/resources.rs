@@ -161,7 +161,8 @@ impl Resources {
         }
         let mut created = Vec::new();
         for Entry { provider, env: old, dump } in &entries {
-            let resource = provision(controller, &app.name, provider, context).await?;
+            let locale = old.get(controller_api::LOCALE_VARIABLE).map(String::as_str);
+            let resource = provision(controller, &app.name, provider, locale, context).await?;
             match dump.as_ref().map(|name| parts.path(name)) {
                 Some(file) => {
                     let database = (provider.as_str(), required_id(&resource)?);

@@ -12,6 +12,7 @@ pub(crate) async fn provision(
     controller: &Controller,
     app: &str,
     provider: &str,
+    locale: Option<&str>,
     context: &mut Context<'_>,
 ) -> Result<Resource> {
     // Older controllers have no status, and the request for the resource reports any other failure.
@@ -26,7 +27,8 @@ pub(crate) async fn provision(
     if let Some(notice) = status.and_then(|status| status.description?.notice) {
         context.stderr(notice)?;
     }
-    let request = ResourceReq { apps: vec![app.to_owned()], ..ResourceReq::default() };
+    let config = locale.map(|locale| serde_json::json!({ "locale": locale }));
+    let request = ResourceReq { apps: vec![app.to_owned()], config };
     let created = controller.provision_resource(provider, &request).await;
     explain_unknown_provider(controller, provider, created).await
 }

@@ -281,8 +281,8 @@ pub use wildcard::{
 pub use access::Role;
 pub use appliance_api::provider::{
     ClosedSessions, Connections, DatabaseLogin, DatabaseSession,
-    Description as ProviderDescription, RemovedResource, ResourceUsage, SessionSelection,
-    SlowQuery, TunnelClient,
+    Description as ProviderDescription, LOCALE_VARIABLE, RemovedResource, ResourceUsage,
+    SessionSelection, SlowQuery, TunnelClient,
 };
 pub use appliance_api::redis::{RedisSettings, RedisSettingsChange};
 pub use appliance_api::transfer::{Event as TransferEvent, REASON_STATEMENT_FAILED, Transfer};

@@ -95,7 +95,7 @@ pub struct ResourceReq {
     /// Ids or names of apps that get it.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub apps: Vec<String>,
-    /// Options for the provider. All keys but `restore` are for cluster admins.
+    /// Options for the provider. All keys but `restore` and `locale` are for cluster admins.
     #[serde(deserialize_with = "lenient")]
     pub config: Option<serde_json::Value>,
 }

@@ -216,6 +216,7 @@ async fn only_the_former_owner_restores_a_resource_and_other_options_are_for_clu
         (json!({}), 403),
         (json!({"apps": ["shop"], "config": {"platform": true}}), 403),
         (json!({"apps": ["shop"], "config": {"servers": 9}}), 403),
+        (json!({"apps": ["shop"], "config": {"locale": 1}}), 400),
         (json!({"apps": ["shop"], "config": [true]}), 400),
         (json!({"apps": ["shop", "bank"]}), 400),
     ] {

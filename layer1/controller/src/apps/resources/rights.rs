@@ -13,8 +13,9 @@ use crate::identity::auth::{Caller, Visible};
 use crate::store;
 use crate::store::resources::Owned;
 
-/// The only key of a provider's configuration that is not reserved for cluster admins.
+/// The only keys of a provider's configuration that are not reserved for cluster admins.
 const RESTORE: &str = "restore";
+const LOCALE: &str = "locale";
 
 /// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,8 +135,12 @@ pub(super) async fn check_provision(
     }
     check_one_team(caller, apps.iter())?;
     let config = config.as_object().ok_or_else(|| Error::field("config", "must be an object"))?;
-    if let Some(key) = config.keys().find(|key| *key != RESTORE) {
+    if let Some(key) = config.keys().find(|key| *key != RESTORE && *key != LOCALE) {
         return caller.require_cluster_admin(&format!("the key {key:?} in config"));
+    }
+    // A provider would ignore a request that it cannot parse, with all its other keys.
+    if config.get(LOCALE).is_some_and(|locale| !locale.is_string()) {
+        return Err(Error::field(LOCALE, "must be a string"));
     }
     let Some(id) = config.get(RESTORE) else { return Ok(()) };
     let id = id.as_str().ok_or_else(|| Error::field(RESTORE, "must be a string"))?;
