@@ -72,10 +72,8 @@ pub(crate) async fn of_resource(
     let query = "SELECT server FROM resources WHERE provider_id = $1::text::uuid AND external_id = $2 \
          ORDER BY deleted_at DESC LIMIT 1";
     let provider = rows::text_of(provider.id.as_ref());
-    let found = first(db, query, params! { provider, external_id }, |row| {
-        Ok(row.try_get::<_, Option<String>>("server")?)
-    });
-    Ok(found.await?.flatten())
+    let read = |row: &kit_pg::Row| Ok(row.try_get::<_, Option<String>>("server")?);
+    Ok(first(db, query, params! { provider, external_id }, read).await?.flatten())
 }
 
 /// The resources on a server, without the removed ones.
