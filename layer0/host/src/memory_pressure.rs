@@ -64,6 +64,7 @@ fn kill_one<'a>(host: &Host, jobs: impl Iterator<Item = &'a Job>) {
         let used = crate::usage::working_set(cgroup.memory()?.used.0, &cgroup.memory_stat()?);
         let memory = JobMemory {
             is_build: partition == Partition::Background,
+            is_database: job.database_server().is_some(),
             used: Bytes(used),
             reserved: host.limits(job).reservation.memory,
         };

@@ -72,15 +72,17 @@ impl ThrashingDetector {
 #[derive(Clone, Copy, Debug)]
 pub struct JobMemory {
     pub is_build: bool,
+    /// Whether it is a team's database server, which exceeds its reservation as soon as its buffers fill.
+    pub is_database: bool,
     pub used: Bytes,
     pub reserved: Bytes,
 }
 
-/// The job to kill: builds before apps, and then the one that most exceeds its reservation. A job
-/// within its reservation is not the cause of the shortage, and is never chosen.
+/// The job to kill: builds before apps before databases, and then the one that most exceeds its reservation.
+/// A job within its reservation is not the cause of the shortage, and is never chosen.
 pub fn choose_victim<T>(jobs: impl IntoIterator<Item = (T, JobMemory)>) -> Option<(T, JobMemory)> {
     let exceeding = jobs.into_iter().filter(|(_, job)| job.used > job.reserved);
-    exceeding.max_by_key(|(_, job)| (job.is_build, job.used.0 - job.reserved.0))
+    exceeding.max_by_key(|(_, job)| (job.is_build, !job.is_database, job.used.0 - job.reserved.0))
 }
 
 #[cfg(test)]
@@ -120,11 +122,23 @@ mod tests {
     fn builds_are_killed_first_and_reservations_are_respected() {
         let job = |name: &'static str, used, reserved| {
             let (used, reserved) = (Bytes::mib(used), Bytes::mib(reserved));
-            (name, JobMemory { is_build: name == "build", used, reserved })
+            (
+                name,
+                JobMemory {
+                    is_build: name == "build",
+                    is_database: name == "database",
+                    used,
+                    reserved,
+                },
+            )
         };
         let all =
             [job("build", 200, 96), job("leak", 500, 96), job("big", 700, 600), job("ok", 90, 96)];
         let victim = |first: usize| choose_victim(all.into_iter().skip(first)).map(|it| it.0);
         assert_eq!([0, 1, 2, 3].map(victim), [Some("build"), Some("leak"), Some("big"), None]);
+        for (used, want) in [(180, "app"), (90, "database")] {
+            let victim = choose_victim([job("database", 250, 48), job("app", used, 96)]);
+            assert_eq!(victim.map(|it| it.0), Some(want));
+        }
     }
 }
