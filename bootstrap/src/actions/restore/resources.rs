@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use appliance_api::provider::{
-    Description, Inventory, MoveStep, ProviderClient, Provisioned, RecreateRequest, Setting,
-    SettingScope,
+    Description, Inventory, LoginRequest, MoveStep, ProviderClient, Provisioned, RecreateRequest,
+    Setting, SettingScope,
 };
 use bytes::Bytes;
 use controller_api::{Client, META_PROVIDER, ProviderStatus, server_provider_url};
@@ -186,6 +186,11 @@ impl Engine {
         let variable = self.status.description.as_ref().map_or("", |it| &it.password_variable);
         let locked = with_password(resource, variable, &hex::encode(rand::random::<[u8; 16]>()));
         self.recreate(locked.clone()).await?;
+        // Policies in the dump may name it.
+        if entry.has_read_only_login {
+            let added = self.client.login(&locked, LoginRequest::AddReadOnly).await;
+            added.map_err(call("creating its read-only login"))?;
+        }
         let dump = chunks(backup.stream(&entry.entry())?);
         let loaded = async {
             self.client
@@ -219,17 +224,14 @@ impl Engine {
         resource: &Provisioned,
         entry: &ResourceEntry,
     ) -> Result<Option<String>, ActionError> {
-        if entry.role_settings.is_empty() && !entry.has_read_only_login {
+        if entry.role_settings.is_empty() {
             return Ok(None);
         }
         let settings = entry.role_settings.clone().into_iter();
         let settings =
             settings.map(|(name, value)| Setting { scope: SettingScope::Role, name, value });
-        let step = MoveStep::Finish(Inventory {
-            settings: settings.collect(),
-            has_read_only_login: entry.has_read_only_login,
-            ..Inventory::default()
-        });
+        let step =
+            MoveStep::Finish(Inventory { settings: settings.collect(), ..Inventory::default() });
         match self.client.move_step(resource, &step).await {
             Ok(_) => Ok(None),
             Err(error) if error.api_code() == Some(kit_http::ErrorCode::Validation) => {

@@ -164,6 +164,9 @@ impl MongoDb {
             }
             updated => updated?,
         };
+        if reader::exists(&mut admin, database).await? {
+            reader::add(&mut admin, database).await?;
+        }
         if self.config.store.path(SHELL).exists() {
             self.store_shell(&mut admin).await?;
         }

@@ -114,6 +114,7 @@ impl Databases {
         server.execute(register).await?;
         create_database(&mut server, database, self.app_connections).await?;
         create_user(&mut server, &self.dumper(name), 0).await?;
+        reader::refresh(&mut server, database).await?;
         server
             .execute(format!("UPDATE flynn.resources SET removed_at = NULL WHERE name = '{name}'"))
             .await?;

@@ -71,7 +71,7 @@ async fn ensure(
 }
 
 /// Its privileges keep it from changing tables. The setting also keeps it from creating large objects by mistake.
-pub(crate) async fn add_reader(
+async fn add_reader(
     target: Target<'_>,
     client: &Client,
     database: &Database,

@@ -68,13 +68,11 @@ pub(crate) async fn run(
             return Ok(Inventory { contents, ..inventory });
         }
         MoveStep::Lock => server.lock().await?,
-        MoveStep::Unlock => server.unlock().await?,
-        MoveStep::Finish(source) => {
-            if source.has_read_only_login {
-                logins::add_reader(target, &server.client, database).await?;
-            }
-            server.finish(&source.settings).await?;
+        MoveStep::Unlock => {
+            server.unlock().await?;
+            logins::refresh_reader(target, database).await;
         }
+        MoveStep::Finish(source) => server.finish(&source.settings).await?,
     }
     Ok(Inventory::default())
 }

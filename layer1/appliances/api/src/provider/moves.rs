@@ -42,7 +42,7 @@ pub struct Inventory {
     /// Its encoding and sort order, where these are fixed at its creation.
     pub locale: String,
     pub settings: BTreeSet<Setting>,
-    /// Whether it has a read-only login, which `Finish` creates.
+    /// Whether it has a read-only login. The target needs it before the data is loaded, because policies may name it.
     pub has_read_only_login: bool,
     /// Each object, such as `table orders`, with a summary of its state.
     pub contents: BTreeMap<String, String>,

@@ -42,9 +42,6 @@ impl MongoDb {
                 self.provision(&database).await?;
                 users::restrict(&mut admin, name, user, None).await?;
             }
-            MoveStep::Finish(source) if source.has_read_only_login => {
-                reader::add(&mut admin, &database).await?;
-            }
             // A database has no settings or statistics.
             MoveStep::Check(_) | MoveStep::Finish(_) => {}
         }

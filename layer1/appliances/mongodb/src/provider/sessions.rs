@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 
 use super::MongoDb;
 use crate::extjson::{integer, text};
+use crate::users::READER;
 use crate::wire::Connection;
 
 impl MongoDb {
@@ -48,10 +49,11 @@ impl MongoDb {
 }
 
 async fn operations(admin: &mut Connection, database: &Database) -> Result<Vec<Value>> {
+    let users = json!({"$in": [database.user, format!("{}{READER}", database.user)]});
     let pipeline = json!([
         {"$currentOp": {"allUsers": true, "idleSessions": false, "truncateOps": true}},
         // A driver monitors the server with a request that waits for changes.
-        {"$match": {"effectiveUsers.user": database.user, "command.maxAwaitTimeMS": {"$exists": false}}},
+        {"$match": {"effectiveUsers.user": users, "command.maxAwaitTimeMS": {"$exists": false}}},
         {"$sort": {"secs_running": -1}},
         {"$limit": DatabaseSession::MAX_LISTED},
     ]);

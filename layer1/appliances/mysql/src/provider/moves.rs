@@ -45,13 +45,9 @@ impl Databases {
                 find(&mut server, id, "1").await?;
                 swap::set_password(&mut server, user, name, password).await?;
                 server.execute(format!("ALTER USER `{user}` ACCOUNT UNLOCK")).await?;
+                reader::refresh(&mut server, &database).await?;
             }
-            MoveStep::Finish(source) => {
-                if source.has_read_only_login {
-                    reader::add(&mut self.connect().await?, &database).await?;
-                }
-                analyze(&mut self.reader(&database.name).await?).await?;
-            }
+            MoveStep::Finish(_) => analyze(&mut self.reader(&database.name).await?).await?,
         }
         Ok(Inventory::default())
     }

@@ -46,7 +46,7 @@ pub(super) async fn exists(server: &mut Connection, owner: &str) -> Result<bool>
 }
 
 /// Creates the login, or gives it its password and privileges again.
-pub(super) async fn add(server: &mut Connection, database: &Database) -> Result<DatabaseLogin> {
+async fn add(server: &mut Connection, database: &Database) -> Result<DatabaseLogin> {
     let reader = login(database);
     let (user, name, hash) = (&reader.user, &database.name, password_hash(&reader.password));
     let account = format!(
@@ -58,7 +58,15 @@ pub(super) async fn add(server: &mut Connection, database: &Database) -> Result<
     Ok(reader)
 }
 
-/// Keeps it out until the next [`add`]. A session could otherwise set a password of its own.
+/// Updates an existing login after the owner got another password.
+pub(super) async fn refresh(server: &mut Connection, database: &Database) -> Result<()> {
+    if exists(server, &database.user).await? {
+        add(server, database).await?;
+    }
+    Ok(())
+}
+
+/// Keeps it out until the next [`refresh`]. A session could otherwise set a password of its own.
 pub(super) async fn lock(server: &mut Connection, owner: &str) -> Result<()> {
     server.execute(format!("ALTER USER IF EXISTS `{owner}{READER}` ACCOUNT LOCK")).await?;
     disconnect(server, owner).await

@@ -39,9 +39,7 @@ impl Databases {
         swap::set_password(&mut server, &user, &name, &password).await?;
         server.execute(format!("ALTER USER `{user}` ACCOUNT UNLOCK")).await?;
         let database = Database { user, password, name };
-        if reader::exists(&mut server, &database.user).await? {
-            reader::add(&mut server, &database).await?;
-        }
+        reader::refresh(&mut server, &database).await?;
         Ok(self.provisioned(&database))
     }
 }

@@ -1,9 +1,10 @@
-//! The sessions of a database's user.
+//! The sessions of a database's user and its read-only login.
 
 use appliance_provider::{ApiError, DatabaseSession, Result};
 
 use super::rotation::end_sessions;
 use super::{Databases, find};
+use crate::accounts::READER;
 
 impl Databases {
     pub(super) async fn list_sessions(&self, id: &str) -> Result<Vec<DatabaseSession>> {
@@ -11,7 +12,8 @@ impl Databases {
         let owner = find(&mut server, id, "owner").await?.at(0).to_owned();
         let query = format!(
             "SELECT id, host, COALESCE(NULLIF(state, ''), command), time, LEFT(info, {}) \
-             FROM information_schema.processlist WHERE BINARY user = '{owner}' ORDER BY time DESC, id LIMIT {}",
+             FROM information_schema.processlist WHERE BINARY user IN ('{owner}', '{owner}{READER}') \
+             ORDER BY time DESC, id LIMIT {}",
             DatabaseSession::MAX_QUERY,
             DatabaseSession::MAX_LISTED
         );
@@ -33,7 +35,7 @@ impl Databases {
         let mut server = self.connect().await?;
         let owner = find(&mut server, id, "owner").await?.at(0).to_owned();
         let only = session.map(|session| format!(" AND id = {session}")).unwrap_or_default();
-        let condition = format!("BINARY user = '{owner}'{only}");
+        let condition = format!("BINARY user IN ('{owner}', '{owner}{READER}'){only}");
         let list = format!("SELECT id FROM information_schema.processlist WHERE {condition}");
         let count = server.query(&list).await?.len();
         end_sessions(&mut server, &condition).await.map(|()| count)

@@ -1,6 +1,6 @@
 //! The read-only login.
 
-use appliance_api::provider::{LoginRequest, Provisioned};
+use appliance_api::provider::{LoginRequest, MoveStep, Provisioned};
 
 use crate::support::{Platform, connect, run, volume};
 
@@ -32,9 +32,14 @@ async fn a_read_only_login_cannot_write_and_follows_a_rotation() {
     assert_eq!(platform.provider.usage(&app).await.unwrap().problem, None);
 
     let mut open = connect(&old).await.unwrap();
-    let app = platform.provider.rotate(&app).await.unwrap();
+    assert!(!platform.provider.sessions(&app).await.unwrap().is_empty());
+    let mut app = platform.provider.rotate(&app).await.unwrap();
     assert!(open.execute("SELECT 1").await.is_err());
     assert!(connect(&old).await.is_err());
+    connect(&reader(&platform, &app, LoginRequest::GetReadOnly).await.unwrap()).await.unwrap();
+    // The target of a move gets its final password last.
+    app.env.insert("MYSQL_PWD".to_owned(), "0a".repeat(16));
+    platform.provider.move_step(&app, &MoveStep::Unlock).await.unwrap();
     let new = reader(&platform, &app, LoginRequest::GetReadOnly).await.unwrap();
     assert_eq!(run(&new, "SELECT a FROM t").await.unwrap(), ["1"]);
 

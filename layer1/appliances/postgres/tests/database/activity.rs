@@ -63,12 +63,22 @@ async fn a_read_only_login_reads_old_and_new_tables_until_it_is_removed() {
         provider.login(of, request).await.unwrap().map(|login| url(of, &login))
     };
     run(&shop, "CREATE TABLE old AS SELECT 1 AS n").await;
+    run(
+        &shop,
+        "CREATE FUNCTION wipe() RETURNS void SECURITY DEFINER LANGUAGE sql AS 'DELETE FROM old'",
+    )
+    .await;
     assert_eq!(login(&shop, LoginRequest::GetReadOnly).await, None);
     let reader = login(&shop, LoginRequest::AddReadOnly).await.unwrap();
     run(&shop, "CREATE SCHEMA s; CREATE TABLE s.new AS SELECT 2 AS n").await;
     assert_eq!(query(&reader, "TABLE old; TABLE s.new").await.unwrap(), ["1", "2"]);
-    for change in ["DELETE FROM old", "DROP TABLE s.new", "CREATE TABLE mine ()", "TABLE pg_authid"]
-    {
+    for change in [
+        "DELETE FROM old",
+        "DROP TABLE s.new",
+        "CREATE TABLE mine ()",
+        "TABLE pg_authid",
+        "SELECT wipe()",
+    ] {
         assert!(query(&reader, &format!("BEGIN READ WRITE; {change}")).await.is_err(), "{change}");
     }
 

@@ -4,7 +4,7 @@
 //! resource's record names it. The source is locked before it is dumped, and unlocked only by `undo`, which cannot follow
 //! the switch. An interrupted copy starts again with an empty target, and its end is the same commit as the switch.
 
-use appliance_api::provider::{Inventory, MoveStep, RecreateRequest};
+use appliance_api::provider::{Inventory, LoginRequest, MoveStep, RecreateRequest};
 use controller_api::{
     EventType, Provider, Resource, ServerOptions, Timestamp, server_provider_url,
 };
@@ -278,6 +278,10 @@ impl Run<'_> {
         let skipped =
             "cannot copy the database exactly. Repair or drop these objects, and try again";
         let failed = |error: ClientError| after_copy(target.error(&error));
+        if inventory.has_read_only_login {
+            let relay::Endpoint { client, resource } = &target.endpoint;
+            client.login(resource, LoginRequest::AddReadOnly).await.map_err(failed)?;
+        }
         let uploaded = relay::upload(&source.endpoint, &target.endpoint).await;
         let (warnings, restore) = uploaded.map_err(failed)?;
         refuse_any(skipped, &warnings)?;
