@@ -97,6 +97,7 @@ fn former_spellings_still_parse() {
         "cluster wildcard off",
         "compose --project-name p plan --json",
         "compose logs --tail 5",
+        "compose up --f compose.yaml",
         "cron run --detached s",
         "env shared --t t",
         "export --oci f --process web",

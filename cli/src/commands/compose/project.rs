@@ -16,7 +16,8 @@ use crate::error::{Error, Result};
 pub(super) struct FileArgs {
     /// Compose file; later ones override earlier ones (default: COMPOSE_FILE, or compose.yaml and
     /// compose.override.yaml)
-    #[arg(short, long = "file", value_name = "file")]
+    // The alias keeps an abbreviation that `--force-recreate` has made ambiguous.
+    #[arg(short, long = "file", alias = "f", value_name = "file")]
     files: Vec<String>,
     /// File with variables for interpolation (default: COMPOSE_ENV_FILES, or .env)
     #[arg(long = "env-file", value_name = "file")]
