@@ -225,6 +225,10 @@ async fn the_forms_generate_a_key_and_show_it_once() {
     assert!(form.contains(r#"<option value="Europe/Berlin" selected>"#), "{form}");
     assert!(!form.contains(&private));
 
+    let refusal = "CHECK (new_processes->>'backup' IS DISTINCT FROM '1') NOT VALID";
+    cluster.sql(&format!("ALTER TABLE scale_requests ADD CONSTRAINT refusal {refusal}")).await;
+    let unstarted = generate(PAGE, "/cluster/backups/continuous/on").await;
+    cluster.sql("ALTER TABLE scale_requests DROP CONSTRAINT refusal").await;
     let private = generate(PAGE, "/cluster/backups/continuous/on").await;
-    assert_eq!(cluster.env(app).await["BACKUP_KEYS"], format!("{private} earlier"));
+    assert_eq!(cluster.env(app).await["BACKUP_KEYS"], format!("{private} {unstarted} earlier"));
 }

@@ -121,13 +121,19 @@ async fn turn_on(Api(api): Api, fields: Fields) -> Result<Done> {
         .filter(|name| name.starts_with("AWS_") && !set.contains_key(name))
         .collect();
     api.change_env(APP, &EnvChange { set, unset, ..EnvChange::default() }).await?;
-    scale(&api, 1).await?;
+    let started = scale(&api, 1).await;
     let notice = "Continuous backup is starting. This page shows whether the bucket works.";
+    let Some((private, _)) = generated else { return started.map(|()| Done::notice(notice)) };
+    // The key is stored and a second attempt uses it, so it is shown even after a failure.
+    let notice = match started {
+        Ok(()) => notice.to_owned(),
+        Err(error) => format!(
+            "The settings are saved, but the backup did not start. {} Turn it on again.",
+            error.message()
+        ),
+    };
     let advice = "Keep this private key outside the cluster: nothing can be restored without it.";
-    Ok(match generated {
-        Some((private, _)) => Done::secret(format!("{notice} {advice}"), private),
-        None => Done::notice(notice),
-    })
+    Ok(Done::secret(format!("{notice} {advice}"), private))
 }
 
 pub fn keeps_keys(stored: &str, entered: Option<&str>) -> bool {
