@@ -10,7 +10,7 @@ use appliance_api::provider::LOCALE_VARIABLE;
 
 use crate::resource_variables::{Vars, url_variables};
 use crate::variables::environments;
-use crate::{DatabaseEngine, Release, Resource, Variable, files, references};
+use crate::{DatabaseEngine, Release, Resource, Variable, files, references, resource_alias};
 
 /// Generated names and passwords have this many hexadecimal digits.
 const GENERATED_LENGTH: usize = 32;
@@ -158,6 +158,7 @@ fn logins(release: &Release) -> impl Iterator<Item = Login<'_>> {
 ///
 /// - The managed variables of `current` stay, unless the target's are for the same database.
 /// - Every copy of a password is replaced by the latest one that the app is known to have.
+/// - A database that was moved keeps its current server and host name.
 /// - A database that was detached, removed or replaced by a fork does not return. Its variables get their current
 ///   values, or are removed.
 ///
@@ -212,8 +213,46 @@ pub fn for_rollback(target: &Release, current: &Release, attached: &[Resource]) 
             keep_current(&mut release, &variable);
         }
     }
+    for resource in attached {
+        follow_move(&mut release, current, resource, &before);
+    }
     references::unset_dangling(&mut release);
     release
+}
+
+/// The end of a database's host name, and the one that it has on the other kind of server.
+fn host_names(resource: &Resource) -> Option<(DatabaseEngine, String, String)> {
+    let engine = DatabaseEngine::ALL.into_iter().find(|it| it.id(&resource.env).is_some())?;
+    let shared = format!(".{}.discoverd", engine.service?);
+    let own = format!(".{}.discoverd", resource_alias(engine.provider, &resource.external_id));
+    let is_shared = !resource.env.values().any(|value| value.contains(&own));
+    Some(if is_shared { (engine, shared, own) } else { (engine, own, shared) })
+}
+
+/// Gives the variables of a database its current server. `owners` has the database of each variable that names one. Any
+/// other variable follows only if it did so in `current`, because several databases have a shared server's name.
+fn follow_move(
+    release: &mut Release,
+    current: &Release,
+    resource: &Resource,
+    owners: &BTreeMap<Variable, &str>,
+) {
+    let Some((engine, new, old)) = host_names(resource) else { return };
+    let all = Variable::all(release).map(|(variable, value)| (variable, value.to_owned()));
+    for (variable, value) in Vec::from_iter(all) {
+        // A variable that has kept its current value may be another database's.
+        if variable.get(current) == Some(value.as_str())
+            || references::template(release, &variable).is_some()
+        {
+            continue;
+        }
+        let is_own = owners.get(&variable).copied() == engine.id(&resource.env);
+        let server = resource.env.get(engine.marker).filter(|_| variable.name == engine.marker);
+        let moved = server.cloned().unwrap_or_else(|| value.replace(&old, &new));
+        if is_own || variable.get(current) == Some(moved.as_str()) {
+            variable.set(release, Some(moved));
+        }
+    }
 }
 
 /// Sentences about the variables in which the release that a rollback has `deployed` differs from its `target`, and

@@ -2,7 +2,7 @@
 
 use controller_api::managed_variables::{for_rollback, list, managed};
 use controller_api::resource_variables::Vars;
-use controller_api::{Release, Resource};
+use controller_api::{Release, Resource, resource_alias};
 
 use super::resource_variables::vars;
 
@@ -55,6 +55,33 @@ fn a_rollback_keeps_the_current_databases() {
     ] {
         let deployed = for_rollback(&release(target), &release(current), &resources(attached));
         assert_eq!(deployed.env, expand(expected), "{case}");
+    }
+}
+
+#[test]
+fn a_rollback_does_not_undo_a_move() {
+    let (shared, own) = (
+        "leader.postgres.discoverd",
+        format!("leader.{}.discoverd", resource_alias("postgres", "")),
+    );
+    let on = |server: &str, host: &str, more: &str| {
+        let mut env = expand(&format!("<a2> FLYNN_POSTGRES={server} PGHOST={shared} {more}"));
+        env.values_mut().for_each(|value| *value = value.replace(shared, host));
+        env.extend(expand("OTHER_URL=[b3]"));
+        Release { env, ..Release::default() }
+    };
+    let copies = format!("DB_HOST={shared} JDBC=j://{shared}/d?u=(a) DATABASE_URL=[a2]?n=5");
+    for (from, to) in [
+        (("postgres", shared), ("s1", own.as_str())),
+        (("s1", own.as_str()), ("s2", own.as_str())),
+        (("s1", own.as_str()), ("postgres", shared)),
+    ] {
+        let mut attached = Resource { env: on(to.0, to.1, "").env, ..Resource::default() };
+        attached.env.remove("OTHER_URL");
+        let target = on(from.0, from.1, &format!("{copies} X=1"));
+        let current = on(to.0, to.1, &format!("DB_HOST={shared} X=2"));
+        let deployed = for_rollback(&target, &current, &[attached]);
+        assert_eq!(deployed.env, on(to.0, to.1, &format!("{copies} X=1")).env, "{from:?} {to:?}");
     }
 }
 
