@@ -16,6 +16,8 @@ pub(crate) const CONSOLE_COLLECTION: &str = "packages";
 const CLEANUP_ROLE: &str = "flynn_cleanup";
 /// The restriction of a user whose collections are being replaced. Only the provider lifts it.
 pub(crate) const LOCKED_OUT: &str = "unavailable while a restore replaces its collections";
+/// The restriction of a user whose database is being moved. Only the move lifts it.
+pub(crate) const MOVING: &str = "unavailable while it is moved to another server";
 
 /// The roles of an app's user. `dbOwner` would let it create users that outlive a rotation or removal.
 pub(crate) fn roles() -> Value {

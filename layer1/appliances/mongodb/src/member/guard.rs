@@ -99,7 +99,7 @@ async fn check(
         let current = users::restriction(user);
         let reason = restriction(current, space, size - baseline, sum(["collections", "indexes"]));
         let name = text(&user["user"]);
-        // A restore may have locked the user out since the list was read.
+        // A restore or a move may have locked the user out since the list was read.
         if reason != current
             && users::current_restriction(connection, database, name).await?.as_deref() == current
         {
@@ -116,8 +116,10 @@ fn restriction(
     growth: i64,
     files: i64,
 ) -> Option<&'static str> {
-    if current == Some(users::LOCKED_OUT) {
-        return Some(users::LOCKED_OUT);
+    if let Some(lock) =
+        [users::LOCKED_OUT, users::MOVING].into_iter().find(|it| current == Some(*it))
+    {
+        return Some(lock);
     }
     if space != Space::Enough && (current == Some(DISK_FULL) || growth > ALLOWANCE) {
         return Some(DISK_FULL);
@@ -139,6 +141,8 @@ mod tests {
             (None, Space::Enough, 0, MAX_FILES + 1, Some(TOO_MANY_FILES)),
             (Some(TOO_MANY_FILES), Space::Reserve, 0, MAX_FILES, None),
             (Some(users::LOCKED_OUT), Space::Enough, 0, 0, Some(users::LOCKED_OUT)),
+            (Some(users::MOVING), Space::Enough, 0, 0, Some(users::MOVING)),
+            (Some(users::MOVING), Space::Reserve, ALLOWANCE + 1, 0, Some(users::MOVING)),
         ] {
             assert_eq!(restriction(current, space, growth, files), expected);
         }

@@ -35,7 +35,8 @@ impl MongoDb {
                 let _swapping = self.swapping.lock().await;
                 restore::settle(&mut admin, name).await?;
                 // Open connections lose their access at once, and get it back with the roles.
-                admin.run(name, json!({"updateUser": user, "roles": []})).await?;
+                let lock = json!({"updateUser": user, "roles": [], "customData": {"restricted": users::MOVING}});
+                admin.run(name, lock).await?;
                 end_operations(&mut admin, &database).await?;
             }
             MoveStep::Unlock => {
