@@ -18,7 +18,9 @@ impl Databases {
         let database = Database::from_resource(resource, "MYSQL_PWD")?;
         let mut server = match request {
             LoginRequest::GetReadOnly => self.connect().await?,
-            _ => self.connect_and_lock(&database.name).await?,
+            LoginRequest::AddReadOnly | LoginRequest::RemoveReadOnly | LoginRequest::Console => {
+                self.connect_and_lock(&database.name).await?
+            }
         };
         find(&mut server, &resource.id, "1").await?;
         match request {
