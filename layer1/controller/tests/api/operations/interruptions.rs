@@ -11,7 +11,9 @@ use std::sync::{Arc, Mutex};
 use axum::extract::Path;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use controller_api::OperationKind::{Add, Attach, Detach, Fork, Recover, Remove, Restore, Rotate};
+use controller_api::OperationKind::{
+    Add, Attach, Detach, Fork, Move, Recover, Remove, Restore, Rotate,
+};
 use controller_api::{
     DatabaseRestore, DatabaseRestoreRequest, Operation, OperationKind, OperationRequest,
     OperationStatus, Timestamp,
@@ -105,7 +107,7 @@ async fn kill_at_steps(
     let jobs = match kind {
         Add | Restore | Attach => [0, 0],
         Detach => [0, 1],
-        Remove | Rotate | Fork | Recover => [1, 0],
+        Remove | Rotate | Fork | Recover | Move => [1, 0],
     };
     let at_calls = calls.iter().flat_map(|call| [Kill::Before(*call), Kill::After(*call)]);
     let at_commits = (first_commit..).step_by(2).map(Kill::BeforeCommit);
@@ -162,7 +164,7 @@ async fn prepare(world: &World<'_>, kind: OperationKind) -> (String, OperationRe
             request.database = world.resource.env.get("PGDATABASE").cloned();
             request.at = Some(Timestamp(chrono::Utc::now()));
         }
-        Attach | Detach | Remove | Rotate | Fork => request = world.request(kind),
+        Attach | Detach | Remove | Rotate | Fork | Move => request = world.request(kind),
     }
     let app = match kind {
         Add | Restore | Attach => {
@@ -171,7 +173,7 @@ async fn prepare(world: &World<'_>, kind: OperationKind) -> (String, OperationRe
             app
         }
         Detach => world.attached.clone(),
-        Remove | Rotate | Fork | Recover => world.owner.clone(),
+        Remove | Rotate | Fork | Recover | Move => world.owner.clone(),
     };
     (app, request)
 }
@@ -219,6 +221,7 @@ async fn check_result(world: &World<'_>, app: &str, done: &Operation, context: &
     let (databases, attached) =
         (world.databases_of(app).await, cluster.api().app_resources(app).await.unwrap());
     match done.kind {
+        Move => panic!("the module `moves` interrupts this kind"),
         Detach | Remove => {
             assert!(databases.is_empty() && attached.is_empty(), "{context}");
             assert!(world.databases_of(&world.attached).await.is_empty(), "{context}");
