@@ -222,7 +222,7 @@ async fn the_forms_generate_a_key_and_show_it_once() {
     let settings = cluster.api().backup_schedule().await.unwrap().settings;
     assert_eq!(settings.encrypt_to, [public.to_string()]);
     let form = admin.get(FORM).await.body;
-    assert!(form.contains(r#"<option value="Europe/Berlin" selected>"#), "{form}");
+    assert!(form.contains(r#"data-stored="true"><option value="Europe/Berlin">"#), "{form}");
     assert!(!form.contains(&private));
 
     let refusal = "CHECK (new_processes->>'backup' IS DISTINCT FROM '1') NOT VALID";
