@@ -391,6 +391,7 @@ async fn run_works_before_the_first_up_and_starts_only_dependencies() {
     assert_eq!(Vec::from_iter(services.iter().map(|it| it.jobs.desired)), [1, 0]);
     let config = setup.cluster.host.jobs().pop().unwrap()["config"].take();
     assert!(config["args"].to_string().ends_with(r#""install","--force"]"#), "{config}");
+    assert!(!config["args"].to_string().contains("--process"), "{config}");
     assert_eq!(
         [&config["env"]["MODE"], &config["env"]["GREETING"]],
         [&json!("setup"), &json!("hello")]

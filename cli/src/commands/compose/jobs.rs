@@ -102,7 +102,7 @@ pub(super) async fn run(change: Change, args: RunArgs, context: &mut Context<'_>
             format!("--entrypoint={entrypoint}"),
             "--".to_owned(),
         ],
-        None => vec!["--process=web".to_owned(), "--".to_owned()],
+        None => vec!["--process-type=web".to_owned(), "--".to_owned()],
     };
     let options = args.user.iter().map(|user| format!("--user={user}"));
     words.splice(0..0, options.chain(args.detach.then(|| "--detach".to_owned())));
