@@ -402,6 +402,22 @@ async fn run_works_before_the_first_up_and_starts_only_dependencies() {
 }
 
 #[tokio::test]
+async fn commands_for_jobs_name_a_managed_database_as_such() {
+    let setup = Setup::start().await;
+    let yaml = "
+name: shop
+services:
+  web: {image: 'shop:1', environment: {URL: 'postgres://postgres:s3cr3t-value@db/postgres'}}
+  db: {image: 'postgres:17', environment: {POSTGRES_PASSWORD: s3cr3t-value}}
+";
+    setup.write("compose.yaml", yaml);
+    setup.succeeds("compose up -y --managed db").await;
+    for words in ["exec db psql", "restart db", "stop db"] {
+        setup.fails(&format!("compose {words}"), "is a managed database").await;
+    }
+}
+
+#[tokio::test]
 async fn config_prints_the_interpolated_files() {
     let mut setup = Setup::with_shop().await;
     setup.export("GREETING", "5$");

@@ -1,7 +1,7 @@
 //! The compose commands for the jobs of a service. They call the commands for apps.
 
 use clap::Parser;
-use controller_api::{ComposeGoal, ComposeSelection, ComposeService};
+use controller_api::{ComposeGoal, ComposeSelection, ComposeService, ComposeServiceKind};
 
 use super::status;
 use crate::compose::apply::Change;
@@ -79,9 +79,21 @@ fn parse<T: Parser>(words: Vec<String>) -> Result<T> {
         .map_err(|error| Error::msg(error.to_string()))
 }
 
+/// A managed database has no jobs in the project.
+fn refuse_managed(service: &ComposeService) -> Result<()> {
+    let ComposeService { name, kind, app, image: provider, .. } = service;
+    if *kind != ComposeServiceKind::Database {
+        return Ok(());
+    }
+    let command = if provider == "postgres" { "pg" } else { provider.as_str() };
+    Err(Error::msg(format!("{name} is a managed database, which the platform runs"))
+        .hint(format!("for its console and other commands, see `flynn -a {app} {command} --help`")))
+}
+
 /// Makes the service's app that of the command.
 async fn select(project: &str, service: &str, context: &mut Context<'_>) -> Result<()> {
     let found = status::find(project, &[service.to_owned()], context).await?;
+    found.iter().try_for_each(refuse_managed)?;
     context.args.app = found.into_iter().next().map(|it| it.app);
     Ok(())
 }
@@ -132,7 +144,9 @@ pub(super) async fn restart(
     names: &[String],
     context: &mut Context<'_>,
 ) -> Result<()> {
-    for ComposeService { name, app, jobs, .. } in status::find(project, names, context).await? {
+    let services = status::find(project, names, context).await?;
+    services.iter().filter(|_| !names.is_empty()).try_for_each(refuse_managed)?;
+    for ComposeService { name, app, jobs, .. } in services {
         if jobs.desired > 0 || jobs.sleeping {
             context.stderr(format!("{name}:"))?;
             context.args.app = Some(app);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use compose_plan::Source;
-use controller_api::{ComposeAction, ComposeGoal, ComposeSelection};
+use controller_api::{ComposeAction, ComposeGoal, ComposeSelection, ComposeServiceKind};
 use kit_pg::GenericClient;
 
 use super::project::Members;
@@ -36,6 +36,14 @@ pub(super) async fn apply(
             ),
         };
         return Err(Error::invalid(format!("the project has no service {name:?}: {hint}")));
+    }
+    let is_managed = |name: &&String| {
+        members.get(*name).is_some_and(|it| it.state.kind == ComposeServiceKind::Database)
+    };
+    if let Some(name) = named.iter().find(is_managed).filter(|_| action == ComposeAction::Down) {
+        return Err(Error::invalid(format!(
+            "cannot stop {name}: it is a managed database, which the platform runs"
+        )));
     }
     let mut services = match named.is_empty() {
         true => known.into_iter().cloned().collect(),
