@@ -214,6 +214,9 @@ pub struct Database {
     pub app: String,
     /// `postgres`, `mysql`, `mongodb` or `redis`.
     pub provider: String,
+    /// The major version that a new database gets, if the cluster has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
 }
 
 mod base64_text {

@@ -234,7 +234,8 @@ async fn set_deployed(
         let (app, state) = (member.app.name.clone(), &mut member.state);
         if state.kind == ComposeServiceKind::Database {
             let provider = state.provider.clone().filter(|_| !state.is_orphan);
-            let database = provider.map(|provider| (name.clone(), Database { app, provider }));
+            let database =
+                provider.map(|provider| (name.clone(), Database { app, provider, version: None }));
             target.desired.databases.extend(database);
             continue;
         }

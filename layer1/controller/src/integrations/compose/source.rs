@@ -74,7 +74,7 @@ pub(super) fn stored(members: &Members) -> Desired {
 fn database(member: &Member) -> Option<Database> {
     let is_database = member.state.kind == ComposeServiceKind::Database;
     let provider = member.state.provider.clone().filter(|_| is_database)?;
-    Some(Database { app: member.app.name.clone(), provider })
+    Some(Database { app: member.app.name.clone(), provider, version: None })
 }
 
 async fn facts(

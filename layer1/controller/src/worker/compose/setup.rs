@@ -85,7 +85,15 @@ impl Run<'_> {
                         return Err(Error::invalid(format!("the plan has changed: {loss}")));
                     }
                     let caller = self.caller(change.tx()).await?;
-                    let request = OperationRequest::new(OperationKind::Add, &database.provider);
+                    let mut request = OperationRequest::new(OperationKind::Add, &database.provider);
+                    let templates =
+                        store::team_servers::templates(change.tx(), &database.provider).await?;
+                    request.options.version =
+                        database.version.map(|it| it.to_string()).filter(|version| {
+                            templates
+                                .iter()
+                                .any(|it| it.database_version() == Some(version.as_str()))
+                        });
                     let queued =
                         operations::queue(change, &caller, &self.author(), &member.app, request)
                             .await?;

@@ -31,7 +31,7 @@ const POSTGRES: Engine = Engine {
     words: &["POSTGRES", "POSTGIS", "PG", "PSQL"],
     data: &["/var/lib/postgresql"],
     harmless: &["postgres", "-c", "max_connections", "shared_buffers"],
-    caveat: "it is PostgreSQL 17, and its user is not a superuser",
+    caveat: "it is PostgreSQL 17, or 15 for the image postgres:15, and its user is not a superuser",
 };
 const MYSQL: Engine = Engine {
     provider: "mysql",
@@ -116,6 +116,8 @@ pub(super) struct Stock<'a> {
     versions: RangeInclusive<u32>,
     /// `None` if the tag names no version.
     version: Option<u32>,
+    /// The version to request. Images with extensions have none, because only the newest version has them all.
+    pub(super) requested_version: Option<u32>,
 }
 
 /// What the image creates at its first start. Values that are not configured are empty.
@@ -136,7 +138,8 @@ impl<'a> Stock<'a> {
         // The tags of pgvector look like 0.8.0-pg17.
         let tag = tag.split_once("pg").map_or(tag, |(_, version)| version);
         let version = tag.split(['.', '-']).next().and_then(|major| major.parse().ok());
-        Some(Self { engine, service, versions, version })
+        let requested_version = version.filter(|_| name == "postgres");
+        Some(Self { engine, service, versions, version, requested_version })
     }
 
     pub(super) fn login(&self) -> Login<'a> {

@@ -167,7 +167,11 @@ fn consumers(
 fn replace(name: &str, stock: &Stock<'_>, usages: BTreeMap<String, Usage>, desired: &mut Desired) {
     let Some(replaced) = desired.services.remove(name) else { return };
     desired.order.retain(|other| other != name);
-    let database = Database { app: replaced.app, provider: stock.engine.provider.to_owned() };
+    let database = Database {
+        app: replaced.app,
+        provider: stock.engine.provider.to_owned(),
+        version: stock.requested_version,
+    };
     desired.databases.insert(name.to_owned(), database);
     for (consumer, usage) in usages {
         let Some(service) = desired.services.get_mut(&consumer) else { continue };

@@ -130,3 +130,16 @@ fn data_is_never_left_behind_by_a_switch() {
     case.options = choosing(false).options;
     case.refuse(&project, "its data is in a managed postgres");
 }
+
+#[test]
+fn the_tag_of_postgres_chooses_the_version() {
+    for (image, version) in
+        [("postgres:15.8-alpine", Some(15)), ("postgres", None), ("pgvector/pgvector:pg15", None)]
+    {
+        let plan = Case::new().accept(&format!(
+            "db: {{image: '{image}', environment: [POSTGRES_PASSWORD=s3cr3t-value], x-flynn: {{managed: true}}}}
+             web: {{image: a, environment: ['URL=postgres://postgres:s3cr3t-value@db/postgres']}}"
+        ));
+        assert_eq!(plan.desired.databases["db"].version, version, "{image}");
+    }
+}
