@@ -5,6 +5,8 @@ use std::error::Error as _;
 use clap::Error;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
+use crate::similar;
+
 /// In these commands, a surplus word is often a part of a key, a password or a header.
 const COMMANDS_WITH_SECRETS: [&str; 7] =
     ["alert", "cluster", "drain", "forge", "login", "metrics", "sso"];
@@ -67,7 +69,9 @@ fn unknown_option(error: &Error, option: &str) -> String {
 fn unknown_subcommand(error: &Error) -> String {
     let name = without_secrets(&texts(error, ContextKind::InvalidSubcommand));
     let suggestions = texts(error, ContextKind::SuggestedSubcommand);
-    match suggestions.split(", ").next().filter(|first| !first.is_empty()) {
+    // Some of clap's suggestions are unrelated, such as `failover` for `move`.
+    let longer = || suggestions.split(", ").find(|it| !name.is_empty() && it.starts_with(&name));
+    match similar::nearest(&name, suggestions.split(", ")).or_else(longer) {
         Some(first) => format!("unknown subcommand {name:?}\nhint: did you mean {first:?}?"),
         None => format!("unknown subcommand {name:?}"),
     }

@@ -35,6 +35,12 @@ async fn invalid_input_gets_an_error_and_a_hint() {
         ("-a old ps", "not_found: no app"),
         ("-a demo route remove http/z", "error: route \"http/z\" not found"),
         ("-a demo release delete -y z", "error: release \"z\" not found"),
+        ("redis move", "error: unknown subcommand \"move\""),
+        (
+            "release rollbak",
+            "error: unknown subcommand \"rollbak\"\nhint: did you mean \"rollback\"?",
+        ),
+        ("release roll", "error: unknown subcommand \"roll\"\nhint: did you mean \"rollback\"?"),
         ("-a demo kill", "error: missing required argument <jobs>..."),
         (
             "-a demo env set 2X=1",
