@@ -306,7 +306,7 @@ async fn options_choose_the_server() {
         ("shop", json!({"memory": 2 * GB}), "already exists with another size"),
         ("shop", json!({"server": own.name}), "is dedicated to another database"),
         ("bank", json!({"server": old.name}), "is not a postgres server of team blue"),
-        ("bank", json!({"replicas": 3}), "cannot be 3 with fewer hosts"),
+        ("bank", json!({"replicas": 3}), "cannot be 3 with fewer than 3 hosts"),
     ] {
         let error = world.add(app, options).await.unwrap_err();
         assert!(error.contains(want), "{error}");

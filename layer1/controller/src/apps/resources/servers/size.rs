@@ -72,7 +72,10 @@ pub(super) fn check(
 /// Fails unless each replica can have a host of its own.
 pub(super) async fn check_hosts(controller: &impl Backends, replicas: u32) -> Result<()> {
     if replicas > engines::server_count(controller).await? {
-        return Err(Error::field("replicas", format!("cannot be {replicas} with fewer hosts")));
+        return Err(Error::field(
+            "replicas",
+            format!("cannot be {replicas} with fewer than {replicas} hosts"),
+        ));
     }
     Ok(())
 }
