@@ -35,17 +35,22 @@ fn signature(violation: &Violation, steps: &[Step]) -> String {
 /// Removes steps for as long as the same invariant is still broken.
 async fn shrink(runner: &Runner, mut steps: Vec<Step>, mut found: Violation) -> String {
     steps.truncate(found.step + 1);
-    let mut index = 0;
-    while index + 1 < steps.len() {
-        let mut shorter = steps.clone();
-        shorter.remove(index);
-        match runner.run(&shorter).await {
-            Err(violation) if violation.rule == found.rule => {
-                shorter.truncate(violation.step + 1);
-                (steps, found) = (shorter, violation);
+    // Most failures need only a few steps, so long runs are removed first.
+    let mut length = steps.len() - 1;
+    while length > 0 {
+        let mut index = 0;
+        while index + length < steps.len() {
+            let mut shorter = steps.clone();
+            shorter.drain(index..index + length);
+            match runner.run(&shorter).await {
+                Err(violation) if violation.rule == found.rule => {
+                    shorter.truncate(violation.step + 1);
+                    (steps, found) = (shorter, violation);
+                }
+                Ok(()) | Err(_) => index += length,
             }
-            Ok(()) | Err(_) => index += 1,
         }
+        length /= 2;
     }
     format!("{steps:?}\n{}", found.text)
 }
@@ -59,7 +64,7 @@ async fn random_commands_lose_no_data_and_undo_no_change() {
         let steps = steps::generate(seed, setting("MODEL_STEPS", DEFAULT_STEPS));
         if let Err(violation) = runner.run(&steps).await {
             let signature = signature(&violation, &steps);
-            println!("SEED={seed}: {signature}");
+            println!("SEED={seed}: {signature}: {}\n{steps:?}", violation.text);
             if !failures.contains_key(&signature) {
                 let shrunk = shrink(&runner, steps, violation).await;
                 println!("{shrunk}");
