@@ -1,6 +1,6 @@
 //! The stage that pulls and builds images. Services with the same source share one build.
 
-use controller_api::{Artifact, ArtifactSource, ComposeStep, META_IMAGE, Role};
+use controller_api::{Artifact, ArtifactSource, ComposeStep, Role};
 use kit_ids::ArtifactId;
 
 use super::{Next, Run, wait_or_advance};
@@ -113,11 +113,14 @@ impl Run<'_> {
         member: &mut Member,
         mut image: Image,
     ) -> Result<()> {
-        let deployed = member.state.deployed.as_ref().map(|it| &it.artifact);
+        // Another source gets a release in any case, which is named after it.
+        let deployed = member.state.deployed.as_ref();
+        let deployed = deployed.filter(|it| image_source(&it.service) == image.source);
+        let deployed = deployed.map(|it| &it.artifact);
         if let Some(deployed) = deployed.filter(|it| **it != image.artifact) {
             let new = store::artifacts::find(change.tx(), &image.artifact).await?;
             let old = optional(store::artifacts::find(change.tx(), deployed).await)?;
-            if old.is_some_and(|old| content(&old) == content(&new)) {
+            if old.is_some_and(|old| is_same_image(&old, &new)) {
                 image.artifact = deployed.clone();
             }
         }
@@ -129,6 +132,11 @@ impl Run<'_> {
     }
 }
 
-fn content(artifact: &Artifact) -> (Option<&serde_json::Value>, Option<&String>) {
-    (artifact.manifest.as_ref(), artifact.meta.get(META_IMAGE))
+/// Each pull has another name in the cluster's registry, so names say nothing.
+fn is_same_image(old: &Artifact, new: &Artifact) -> bool {
+    let [before, after] = [old, new].map(|it| it.meta.get(registry_api::META_DIGEST));
+    match before.zip(after) {
+        Some((before, after)) => before == after,
+        None => old.manifest == new.manifest,
+    }
 }

@@ -222,6 +222,7 @@ volumes: {data: {}, themes: {}}
     };
     assert_eq!((names(&second), world.builder.built().len()), (names(&first), 1));
 
+    world.sql(r#"UPDATE artifacts SET meta = meta || '{"image": "shop-web:first-pull"}'"#).await;
     world.apply(&ComposeRequest::up(ComposeSource { pull: true, ..source })).await;
     assert_eq!((world.current("web").await.id, world.builder.built().len()), (second.id, 2));
 }
