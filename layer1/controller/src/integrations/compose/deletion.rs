@@ -1,6 +1,6 @@
 //! What is deleted with a service, and who may delete it.
 
-use controller_api::Role;
+use controller_api::{ComposeServiceKind, Role};
 use kit_pg::GenericClient;
 
 use super::project::{Member, Members};
@@ -19,7 +19,9 @@ pub(super) async fn data(db: &impl GenericClient, member: &Member) -> Result<Vec
     }
     let own = member.database.as_ref().map(|it| &it.id);
     for resource in store::resources::of_app(db, &member.id).await? {
-        if resource.apps.len() == 1 || own == Some(&resource.id) {
+        // After a fork, the database's service also has the former one.
+        let is_former = member.state.kind == ComposeServiceKind::Database;
+        if resource.apps.len() == 1 || own == Some(&resource.id) || is_former {
             let provider = resource.provider.as_ref().map_or("", |id| id.as_str());
             data.push(format!("{} database", store::providers::find(db, provider).await?.name));
         }

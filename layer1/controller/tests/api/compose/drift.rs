@@ -6,7 +6,7 @@ use controller_api::{
 use fixture::{On, eventually};
 use serde_json::json;
 
-use super::world::{World, changes, refusals, source, up};
+use super::world::{World, changes, down, refusals, source, up};
 
 const SHOP: &str = "
 services:
@@ -129,6 +129,8 @@ async fn a_fork_moves_all_services_and_needs_a_role_on_all() {
     assert!(after["URL"] != before["URL"] && after == world.env("shop-web").await, "{after:?}");
     let plan = world.plan(&shop()).await;
     assert!(plan.services.iter().all(|it| it.details.is_empty()), "{plan:?}");
+    let deletable = world.plan(&down(&[])).await.deletable;
+    assert_eq!(deletable[0].data, ["postgres database"; 2]);
 }
 
 /// 0.4.0 recorded no database, and moved only the app that was forked.
