@@ -1,6 +1,6 @@
 //! Sessions, slow queries, and the logins besides the owner's.
 
-use appliance_api::provider::{DatabaseLogin, LoginRequest, ProviderClient, Provisioned};
+use appliance_api::provider::{DatabaseLogin, LoginRequest, MoveStep, ProviderClient, Provisioned};
 use kit_tasks::Tasks;
 use serde_json::Value;
 
@@ -84,6 +84,11 @@ async fn a_read_only_login_reads_old_and_new_tables_until_it_is_removed() {
 
     let shop = provider.rotate(&shop).await.unwrap();
     assert!(query(&reader, "SELECT 1").await.is_err(), "its password outlives a rotation");
+    // The target of a move is loaded with a temporary password.
+    let mut staged = shop.clone();
+    staged.env.insert("PGPASSWORD".to_owned(), "0a".repeat(16));
+    login(&staged, LoginRequest::AddReadOnly).await;
+    provider.move_step(&shop, &MoveStep::Unlock).await.unwrap();
     let reader = login(&shop, LoginRequest::GetReadOnly).await.unwrap();
     assert_eq!(query(&reader, "TABLE s.new").await.unwrap(), ["2"]);
     provider.reset(&shop).await.unwrap().finish(|_| {}).await.unwrap();
