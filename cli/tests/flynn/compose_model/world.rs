@@ -446,16 +446,20 @@ volumes: {{{volume}: {{}}}}
         let (name, mut announced) = (self.runner.unique("copy"), Announced::new());
         if who == Who::Plain {
             self.on(who, "export -q --no-volumes -f e.tar").await?;
-            self.on(who, "delete -y").await?;
-            self.plain.clone_from(&name);
-            announced.push((who, "mount".to_owned()));
         } else {
             self.compose("export -q --no-volumes -o e.tar", &[]).await?;
+        }
+        // The archive has no images, so the original must keep them in the cluster until the copy exists.
+        let output = self.attempt(&format!("import -q -f e.tar -n {name}"), &[]).await?;
+        if who == Who::Plain {
+            self.on(who, "delete -y").await?;
+            self.plain = name;
+            announced.push((who, "mount".to_owned()));
+        } else {
             self.compose("down -v -y", &[]).await?;
-            self.project.clone_from(&name);
+            self.project = name;
             announced.extend([of_services("mount"), of_services("count")].concat());
         }
-        let output = self.attempt(&format!("import -q -f e.tar -n {name}"), &[]).await?;
         if output.err.contains("write-only variables and references to them: SECRET") {
             let copied = ALL.into_iter().filter(|it| side(*it) == side(who));
             announced.extend(copied.map(|it| (it, "variable SECRET".to_owned())));
