@@ -128,7 +128,7 @@ fn postgres_is_upgraded_and_moves_despite_power_cuts() {
     on_host_with_disk_size("moves", "20G", async |node| {
         node.import_platform()?;
         node.import("postgres15").await?;
-        let mut platform = Platform::bootstrap(node).await?;
+        let mut platform = Platform::bootstrap_with(node, &[]).await?;
         platform.flynn(&["create", "--remote", "", APP])?;
         POSTGRES.create(&platform, &["--version", "15"], &["--version", "17"])?;
         // Version 16 prints views differently, and version 17 lists a domain's NOT NULL as a constraint.
