@@ -427,6 +427,7 @@ fn inherit(request: ServerOptions, source: ServerOptions, is_own: bool) -> Optio
         version: request.version.or(source.version.clone()),
         memory: request.memory.or(source.memory),
         disk: request.disk.or(source.disk),
+        replicas: request.replicas.or(source.replicas),
         ..request
     };
     Some(options).filter(|options| !(is_own && source.dedicated && *options == source))

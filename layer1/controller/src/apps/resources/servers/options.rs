@@ -1,7 +1,9 @@
 //! The options of a new database: who may give which, and what its provider is told about them.
 
 use appliance_api::provider::{LOCALE_VARIABLE, UNNAMED_LOCALE};
-use controller_api::{App, DatabaseEngine, Provider, Resource, ServerKind, ServerOptions};
+use controller_api::{
+    App, DatabaseEngine, META_DATABASE_REPLICAS, Provider, Resource, ServerKind, ServerOptions,
+};
 use kit_pg::GenericClient;
 use serde_json::Value;
 
@@ -111,6 +113,9 @@ pub(crate) async fn options_like(
         let size = size::of_server(db, server).await?;
         options.dedicated = true;
         (options.memory, options.disk) = (Some(size.memory), Some(size.disk));
+        // Three replicas are the default wherever they are possible.
+        let is_fixed = server.meta.contains_key(META_DATABASE_REPLICAS);
+        options.replicas = (is_fixed && size.replicas == 1).then_some(1);
     }
     Ok(options)
 }
