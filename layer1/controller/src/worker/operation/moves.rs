@@ -23,8 +23,8 @@ use crate::store;
 use crate::store::change::Change;
 use crate::store::operations::{Move, Stage, Target};
 
-/// The estimate of the pause, with a margin for indexes and slow disks.
-const BASE_PAUSE_SECONDS: u64 = 5;
+/// The estimate of the pause. docs/benchmarks.md has the measurements.
+const BASE_PAUSE_SECONDS: u64 = 10;
 const SECONDS_PER_GB: u64 = 90;
 const GB: u64 = 1_000_000_000;
 /// A load also writes the data to the server's log.
