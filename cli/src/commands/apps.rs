@@ -8,6 +8,7 @@ use crate::connection::optional;
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
+use crate::render;
 
 /// List all apps; on a terminal, with their state and URL
 #[derive(Debug, clap::Parser)]
@@ -26,8 +27,17 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             optional(controller.app_statuses(&AppStatusFilter::default()).await)?
     {
         let system = AppStatusFilter { system: true, ..AppStatusFilter::default() };
-        list.apps.extend(controller.app_statuses(&system).await?.apps);
-        return context.table(&states(&list.apps, &cluster));
+        let system = controller.app_statuses(&system).await?.apps;
+        let (troubled, healthy): (Vec<_>, Vec<_>) =
+            system.into_iter().partition(|it| it.state.is_troubled());
+        list.apps.extend(troubled);
+        context.table(&states(&list.apps, &cluster))?;
+        return match healthy.len() {
+            0 => Ok(()),
+            count => context.stderr(format!(
+                "System apps without problems: {count}. To list them: flynn apps | cat"
+            )),
+        };
     }
     let apps = controller.apps().await?;
     if args.json {
@@ -44,10 +54,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn states(apps: &[AppStatus], cluster: &Cluster) -> Table {
-    let mut table =
-        Table::with_header(&["NAME", "TEAM", "STATE", "JOBS", "RELEASE", "URL", "CAUSE"]);
-    for status @ AppStatus { app, jobs, release_number, routes, problems, .. } in apps {
-        table.row([
+    let has_problems = apps.iter().any(|status| !status.problems.is_empty());
+    let header = ["NAME", "TEAM", "STATE", "JOBS", "RELEASE", "URL", "CAUSE"];
+    let rows = apps.iter().map(|status| {
+        let AppStatus { app, jobs, release_number, routes, problems, .. } = status;
+        [
             app.name.clone(),
             app.team_name().to_owned(),
             describe_state(status),
@@ -55,7 +66,7 @@ fn states(apps: &[AppStatus], cluster: &Cluster) -> Table {
             if *release_number == 0 { "-".to_owned() } else { format!("v{release_number}") },
             web_url(cluster, routes).unwrap_or_else(|| "-".to_owned()),
             format!("{:.80}", problems.first().map(describe_problem).unwrap_or_default()),
-        ]);
-    }
-    table
+        ]
+    });
+    render::table(header.map(|title| (title, title != "CAUSE" || has_problems)), rows)
 }

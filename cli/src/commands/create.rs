@@ -1,6 +1,6 @@
 //! `flynn create`: creates an app and its git remote.
 
-use controller_api::App;
+use controller_api::{App, RouteSummary};
 
 use crate::app::{self, check_name, checked_team};
 use crate::connection::connect;
@@ -61,5 +61,18 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         git.set_remote(&args.remote, &format!("{}/{}.git", cluster.git_url, app.name))?;
     }
     context.stderr(format!("Created {}", app.name))?;
-    if args.json { context.json(&app) } else { Ok(()) }
+    if args.json {
+        return context.json(&app);
+    }
+    if !context.is_terminal() {
+        return Ok(());
+    }
+    // The app exists, so a failure here must not fail the command.
+    let routes = controller.app_routes(&app.name).await.unwrap_or_default();
+    let url = app::web_url(&cluster, &Vec::from_iter(routes.iter().map(RouteSummary::from)));
+    url.map_or(Ok(()), |url| context.stderr(format!("Its URL is {url}")))?;
+    if wants_remote && !cluster.git_url.is_empty() {
+        context.stderr(format!("To deploy it, run `git push {} main`.", args.remote))?;
+    }
+    Ok(())
 }

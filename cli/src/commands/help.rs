@@ -28,9 +28,9 @@ Change
     delete                   delete the app
 Cluster
     login DOMAIN | install   log in to a cluster, or install one
-    user invite EMAIL        give somebody access
+    user invite EMAIL        give somebody access: add --role deployer --app APP
     cluster doctor           diagnose problems
-    cluster backup           back up everything; 'backup restore' restores one app
+    cluster backup -f FILE   back up everything; 'backup restore' restores one app
 
 See 'flynn help --all' for all commands, and 'flynn help <command>' for one.
 ";

@@ -90,7 +90,10 @@ pub(crate) fn report(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let resource = operation.resource.as_ref().map_or("", |id| id.as_str());
-    match operation.release.as_ref().filter(|_| !context.is_terminal()) {
+    match &operation.release {
+        _ if context.is_terminal() => {
+            context.stderr(format!("{verb} {} resource {resource}.", operation.provider))
+        }
         Some(release) => {
             context.stderr(format!("{verb} resource {resource}{before_release} {release}."))
         }

@@ -80,6 +80,22 @@ async fn a_terminal_gets_states_and_names() {
 }
 
 #[tokio::test]
+async fn a_terminal_gets_the_next_step_and_no_healthy_system_apps() {
+    let mut demo = crate::demo::Demo::start().await;
+    demo.user.environment.prints_to_terminal = true;
+    demo.check("create shop", 0, &["2| Created shop", "2| Its URL is http://shop.example.test"])
+        .await;
+    demo.check("-a demo route add a.gold.test", 0, &["1| Added the route a.gold.test."]).await;
+    demo.post("/apps", r#"{"name": "inner", "meta": {"flynn-system-app": "true"}}"#).await.ok();
+    let apps = demo.succeeds("apps").await;
+    assert!(
+        apps.out.contains("shop") && !apps.out.contains("inner") && !apps.out.contains("CAUSE"),
+        "{apps:?}"
+    );
+    assert!(apps.err.starts_with("System apps without problems: "), "{apps:?}");
+}
+
+#[tokio::test]
 async fn the_help_is_the_same_on_a_terminal_and_in_a_pipe() {
     let (mut user, commands) =
         (TestUser::new(), ["--help", "help --all", "help cron", "help compose up"]);

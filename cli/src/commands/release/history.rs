@@ -85,7 +85,9 @@ impl History {
                 release.description.clone(),
             ]
         });
-        render::table(columns, rows)
+        let titles = columns
+            .map(|(title, _)| if is_terminal { title.to_uppercase() } else { title.to_owned() });
+        render::table(std::array::from_fn(|at| (titles[at].as_str(), columns[at].1)), rows)
     }
 
     /// Releases whose deployments all failed.

@@ -54,7 +54,9 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         render(preview, reveal).lines().try_for_each(|line| context.stderr(line))?;
     }
     let mut question = format!("Are you sure you want to rollback to release {name:?}?");
-    if target.number != 0 {
+    if context.is_terminal() {
+        question = format!("Roll back to {name} ({})?", target.description);
+    } else if target.number != 0 {
         question = format!("{}  {}\n{question}", target.label(), target.description);
     }
     if !yes && !context.confirm(&question)? {

@@ -190,6 +190,9 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     };
     let id = saved.full_id().unwrap_or_default();
     match saved.kind {
+        RouteKind::Http if context.is_terminal() => {
+            context.stdout(format!("Added the route {}.", lookup::site(&saved)))?
+        }
         RouteKind::Http => context.stdout(id)?,
         RouteKind::Tcp | RouteKind::Udp => {
             context.stdout(format!("{id} listening on port {}", saved.port))?
