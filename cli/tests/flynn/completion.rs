@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// Lines that end in a prefix, and the only word that completes each.
-const CASES: [(&str, &str); 15] = [
+const CASES: [(&str, &str); 16] = [
     ("flynn sca", "scale"),
     ("flynn -a shop rele", "release"),
     ("flynn --clu", "--cluster"),
@@ -15,6 +15,7 @@ const CASES: [(&str, &str); 15] = [
     ("flynn help compose rollb", "rollback"),
     ("flynn -a sh", "shop"),
     ("flynn log --app sh", "shop"),
+    ("flynn log --app=sh", "--app=shop"),
     ("flynn log -t w", "web"),
     ("flynn -a shop restart w", "web"),
     ("flynn resource add po", "postgres"),

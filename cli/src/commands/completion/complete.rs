@@ -22,17 +22,20 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(Args { mut words }: Args, context: &mut Context<'_>) -> Result<()> {
-    let prefix = words.pop().unwrap_or_default();
+    let last = words.pop().unwrap_or_default();
+    let value = last.find('=').filter(|_| last.starts_with("--")).map_or(0, |at| at + 1);
+    let (option, prefix) = last.split_at(value);
+    words.extend(option.strip_suffix('=').map(str::to_owned));
     // bash splits `--app=shop` into three words.
     words.retain(|word| word != "=");
     words.drain(..usize::from(words.first().is_some_and(|word| word == "help")));
-    let found = tokio::time::timeout(TIMEOUT, candidates(&words, &prefix, context)).await;
+    let found = tokio::time::timeout(TIMEOUT, candidates(&words, prefix, context)).await;
     // The shell inserts a name without quotes, and other users choose some of them.
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     for line in found.ok().flatten().unwrap_or_default() {
         let word = line.split('\t').next().unwrap_or_default();
-        if word.starts_with(&prefix) && word.chars().all(is_plain) {
-            context.stdout(line.replace('\n', " "))?;
+        if word.starts_with(prefix) && word.chars().all(is_plain) {
+            context.stdout(format!("{option}{}", line.replace('\n', " ")))?;
         }
     }
     Ok(())
