@@ -58,6 +58,8 @@ async fn apps_are_listed_by_project_and_group_with_the_troubled_first() {
         assert!(page.contains(text), "{text}: {page}");
     }
 
+    assert!(page.contains("The last backup is more than a week old"), "{page}");
+
     add_97_apps(&site).await;
     let viewer = site.login("ada", "viewer", On::Team("default")).await;
     let (first, second) = (rows(&viewer, "/").await, rows(&viewer, "/?offset=50").await);

@@ -7,6 +7,8 @@ use tokio::time::timeout;
 
 /// A host that does not respond must not delay the page for long.
 const TIMEOUT: Duration = Duration::from_secs(2);
+/// A weekly schedule stays below this age of the last backup.
+const OVERDUE_DAYS: i64 = 8;
 
 pub(in crate::pages) struct ClusterSummary {
     /// The hosts that are up, and all of them. `None` if they did not all respond in time.
@@ -57,6 +59,11 @@ impl ClusterSummary {
         }
         if self.has_backup_failed {
             let text = "The last backup failed or is incomplete".to_owned();
+            problems.push(("Backups", text, "/cluster/backups"));
+        } else if let Some(at) = self.last_backup.flatten()
+            && (chrono::Utc::now() - at.0).num_days() >= OVERDUE_DAYS
+        {
+            let text = "The last backup is more than a week old".to_owned();
             problems.push(("Backups", text, "/cluster/backups"));
         }
         problems
