@@ -196,6 +196,8 @@ impl Node {
     pub fn operator(&self, args: &[&str]) -> anyhow::Result<Command> {
         let mut command = self.host.flynn_host(&binaries()?, args);
         command.env_remove("FLYNN_HOST_URL").env_remove("DISCOVERD");
+        // For every bootstrap and restore: volumes are reserved at once, and the hosts of all tests share one disk.
+        command.env("DATABASE_DISK", "2GB");
         Ok(command)
     }
 

@@ -94,8 +94,6 @@ impl Platform {
     async fn run_bootstrap(node: Node, options: &[&str], min_uptime: &str) -> anyhow::Result<Self> {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).args(options).env("CLUSTER_DOMAIN", DOMAIN);
-        // Volumes are reserved at once, and the hosts of all tests share one disk.
-        command.env("DATABASE_DISK", "2GB");
         // Tests behave the same on kernels with and without WireGuard.
         command.arg("--no-encryption").env("MIN_UPTIME", min_uptime);
         let done = tokio::task::spawn_blocking(move || command.output()).await??;
