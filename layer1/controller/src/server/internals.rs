@@ -29,6 +29,10 @@ pub mod app_names {
     pub use crate::apps::names::random;
 }
 
+pub mod backup_budget {
+    pub use crate::integrations::backup::budget::Budget;
+}
+
 pub mod backup_job {
     pub use crate::integrations::backup::job::{MAX_SCRATCH, MIN_SCRATCH, scratch_size};
 }

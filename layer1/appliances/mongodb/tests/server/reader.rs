@@ -1,4 +1,4 @@
-//! The read-only login.
+//! A read-only login reads its database, and changes nothing.
 
 use appliance_api::provider::{LoginRequest, Provisioned};
 use appliance_mongodb::wire::code;

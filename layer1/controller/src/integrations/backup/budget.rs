@@ -13,7 +13,7 @@ const VOLUME_RATE: u64 = 2 << 20;
 const SIZE_FACTOR: u64 = 2;
 
 #[derive(Debug)]
-pub(super) struct Budget {
+pub struct Budget {
     /// The size of the server's volume.
     disk: u64,
     grace: Duration,
@@ -22,12 +22,12 @@ pub(super) struct Budget {
 }
 
 impl Budget {
-    pub(super) fn new(disk: u64, grace: Duration) -> Self {
+    pub fn new(disk: u64, grace: Duration) -> Self {
         Self { disk, grace, received: 0, stored: 0 }
     }
 
     /// Counts more bytes, before and after compression. `elapsed` leaves out the time that the backup's receiver took.
-    pub(super) fn spend(
+    pub fn spend(
         &mut self,
         received: usize,
         stored: usize,
@@ -45,26 +45,5 @@ impl Budget {
             return Err(format!("its dump takes too long: it wrote {size} in {seconds} s"));
         }
         Ok(())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_dump_that_trickles_or_never_ends_is_stopped() {
-        const GIB: usize = 1 << 30;
-        for (received, stored, seconds, is_allowed) in [
-            (1, 1, 600, true),
-            (1, 1, 601, false),
-            (8 * GIB, 4 * GIB, 1624, true),
-            (8 * GIB, 4 * GIB + 1, 1, false),
-            (1000 * GIB, GIB, 1625, false),
-        ] {
-            let mut budget = Budget::new(2 << 30, Duration::from_secs(600));
-            let spent = budget.spend(received, stored, Duration::from_secs(seconds));
-            assert_eq!(spent.is_ok(), is_allowed, "{received} {stored} {seconds}: {spent:?}");
-        }
     }
 }

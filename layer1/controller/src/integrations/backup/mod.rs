@@ -3,7 +3,7 @@
 
 mod archive;
 mod bucket;
-mod budget;
+pub(crate) mod budget;
 pub(crate) mod drill;
 mod dump_job;
 pub(crate) mod job;

@@ -5,6 +5,7 @@ mod ages;
 mod alert_destination;
 mod alert_format;
 mod app_names;
+mod backup_budget;
 mod backup_job;
 mod body_limit;
 mod build_merge;
