@@ -439,6 +439,8 @@ async fn a_project_keeps_the_managed_database_that_a_restore_gives_it() {
     let managed = ["cache".to_owned()].into();
     let up = ComposeRequest::up(ComposeSource { files, managed, ..ComposeSource::default() });
     compose(&world, up.clone()).await;
+    let redis = world.provider("redis");
+    redis.set_data(&redis.databases()[0].id, b"keys");
     world.back_up().await;
     for only in [Vec::new(), vec!["redis".to_owned()]] {
         let before = world.env("stack-web").await;

@@ -193,8 +193,8 @@ impl World {
             (self.api(), Vec::new(), Vec::new(), Vec::new());
         for resource in api.resources().await.unwrap() {
             let name = resource.env.get("PGDATABASE").cloned();
-            let provider = self.provider(if name.is_some() { "postgres" } else { "mysql" });
-            let found = provider.databases().into_iter().find(|it| it.id == resource.external_id);
+            let all = ["postgres", "mysql", "redis"].map(|it| self.provider(it).databases());
+            let found = all.into_iter().flatten().find(|it| it.id == resource.external_id);
             let dump = gzip(&found.unwrap().data);
             if let Some(name) = name {
                 writer.add(&database_entry(&name), &dump).unwrap();
