@@ -29,7 +29,7 @@ crate::names::text_enum! {
         Team = "team",
         /// Those of a team's previews.
         Previews = "previews",
-        /// A single one.
+        /// One database, which has the server to itself.
         Dedicated = "dedicated",
     }
 }
