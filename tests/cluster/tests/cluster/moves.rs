@@ -8,7 +8,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_host_with_disk_size, on_released_platform, until};
+use cluster_tests::{
+    DOMAIN, Platform, TIMEOUT, on_host_with_disk_size, on_released_platform, until,
+};
 use controller_api::{Client, OperationKind, OperationRequest, OperationStatus};
 
 use self::writer::Writer;
@@ -133,7 +135,8 @@ fn postgres_is_upgraded_and_moves_despite_power_cuts() {
         POSTGRES.create(&platform, &["--version", "15"], &["--version", "17"])?;
         // Version 16 prints views differently, and version 17 lists a domain's NOT NULL as a constraint.
         let fingerprint = |platform: &Platform| {
-            let all = POSTGRES.fingerprint(platform)?;
+            // A definition's lines are joined, so that it is left out as a whole.
+            let all = POSTGRES.fingerprint(platform)?.replace("\\\n", " ");
             let is_stable = |line: &&str| !line.starts_with("rule|") && !line.contains("_not_null");
             anyhow::Ok(Vec::from_iter(all.lines().filter(is_stable)).join("\n"))
         };
@@ -183,12 +186,11 @@ async fn cut_power_at(platform: &mut Platform, number: u64, step: &str) -> anyho
     // The old client's connections are dead.
     let api = connect(&key)?;
     until("the controller responds", async || api.apps().await.is_ok()).await?;
-    let finished = until("the move has finished", async || {
-        operation = api.operation(APP, &operation.id).await.unwrap_or(operation.clone());
-        operation.finished_at.is_some()
-    });
-    finished.await.with_context(|| format!("{operation:#?}"))?;
-    println!("after a power cut at {step:?}: {:#?} {:?}", operation.messages, operation.error);
+    // The worker's claim must expire and both servers must recover, before the copy starts again.
+    let followed = api.follow_operation(operation, |message| println!("{}", message.text));
+    let operation =
+        tokio::time::timeout(4 * TIMEOUT, followed).await.context("the move hangs")??;
+    println!("after a power cut at {step:?}: {} {:?}", operation.status, operation.error);
     writer.until_written().await?;
     writer.verify(platform).await?;
     let servers = Vec::from_iter(api.team_servers().await?.into_iter().map(|it| it.name));
