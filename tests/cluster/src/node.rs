@@ -17,8 +17,8 @@ use crate::cluster::printed;
 /// How long anything may take on a busy machine before a test gives up.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// The size of a host's own disk, which is sparse.
-pub(crate) const DISK: &str = "8G";
+/// The size of a host's own disk, which is sparse. It fits the volumes of a database server of each engine.
+pub(crate) const DISK: &str = "12G";
 
 const IMAGES: &[&str] = &[
     "test-apps",
