@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    Cluster, DOMAIN, Node, Platform, on_cluster, on_platform_with_disk, on_restored_cluster,
+    Cluster, DOMAIN, Node, Platform, on_cluster, on_host_with_disk_size, on_restored_cluster,
     on_wireguard_cluster, until,
 };
 
@@ -61,7 +61,9 @@ fn database_engines_keep_their_data() {
     let items = ["pushed", "deployed", "restarted", "updated"];
     let directory = tempfile::tempdir().unwrap();
     let backup = &directory.path().join("backup.tar").to_string_lossy().into_owned();
-    on_platform_with_disk("engines", async |mut platform| {
+    // The volumes of three servers and of those of a drill are reserved.
+    on_host_with_disk_size("engines", "20G", async |node| {
+        let mut platform = Platform::bootstrap(node).await?;
         push(&platform, engines).await?;
         in_parallel(engines, async |engine| commands::run(&platform, engine).await)?;
         local_clients::run_with_postgres(&platform).await.context("postgres")?;

@@ -7,7 +7,7 @@ mod django;
 use std::process::Command;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_installed_platform, on_platform_with_disk, until};
+use cluster_tests::{DOMAIN, Platform, on_host_with_disk_size, on_installed_platform, until};
 use harness::hosts::Hosts;
 use kit_backup::age::Identity;
 use kit_storage::test_server::{S3Server, program};
@@ -33,7 +33,9 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
     let (identity, key_file) = (Identity::generate().unwrap(), store.dir.join("key.txt"));
     std::fs::write(&key_file, identity.expose()).unwrap();
     let mut saved = None;
-    on_platform_with_disk("exact", async |mut platform| {
+    // The volumes of three servers are reserved.
+    on_host_with_disk_size("exact", "20G", async |node| {
+        let mut platform = Platform::bootstrap(node).await?;
         let flynn = |args: &[&str]| platform.flynn(&[&["-a", APP], args].concat());
         configure_git(&platform)?;
         django::push(&platform, APP)?;
