@@ -92,6 +92,18 @@ async fn limits_and_volumes_are_deployed() {
         .await;
     assert_eq!(done.notice, "The volume worker:/data was removed.", "{done:?}");
     assert_eq!(site.cluster.release("shop").await["processes"]["worker"].get("volumes"), None);
+
+    // While its files are kept, the preview of a rollback explains why the controller refuses it.
+    let (id, release) =
+        ("0f000000-0000-4000-8000-000000000001", site.cluster.release("shop").await);
+    let volume = json!({
+        "id": id, "host_id": "host0", "type": "data", "state": "created", "app": release["app_id"],
+        "release": release["id"], "job_type": "worker", "path": "/data",
+    });
+    site.cluster.put(&format!("/volumes/{id}"), &volume.to_string()).await.ok();
+    site.cluster.api().remove_volumes("shop", "worker", "/data").await.unwrap();
+    let page = browser.get("/apps/shop/deployments/rollback/v4").await;
+    assert!(page.status == 200 && page.body.contains("volume restore worker:/data"), "{page:?}");
 }
 
 #[tokio::test]

@@ -42,6 +42,15 @@ struct RollbackPage {
     shows_values: bool,
 }
 
+/// The controller refuses the rollback, for example because a volume was removed.
+#[derive(Template)]
+#[template(path = "apps/rollback_refusal.html")]
+struct RefusalPage {
+    page: AppPage,
+    target: Release,
+    reason: String,
+}
+
 impl RollbackPage {
     fn changed(&self) -> Vec<&VariableChange> {
         self.preview.variables.iter().filter(|it| !Self::is_of_database(it.effect)).collect()
@@ -71,10 +80,17 @@ async fn preview(
     Path((app, reference)): Path<(String, String)>,
     Query(options): Query<Options>,
 ) -> View {
-    let (target, preview) = tokio::try_join!(
+    let (target, preview) = tokio::join!(
         page.api.app_release_by(&app, &reference),
         page.api.preview_rollback(&app, &reference)
-    )?;
+    );
+    let target = target?;
+    let preview = match preview {
+        Err(error) if error.api_code() == Some(kit_http::ErrorCode::Validation) => {
+            return render(&RefusalPage { page, target, reason: Error::from(error).message() });
+        }
+        preview => preview?,
+    };
     let shows_values = options.values && page.can_deploy();
     render(&RollbackPage { page, target, preview, shows_values })
 }
