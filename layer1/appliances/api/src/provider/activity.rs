@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct DatabaseSession {
     pub id: String,
-    /// The client's address.
+    /// The address from which the client has connected.
     pub client: String,
     /// The name that the client has given itself.
     pub application: String,
