@@ -105,7 +105,7 @@ async fn restrictions_are_shown_and_changed() {
     assert!(user.is(b"ann", &password.as_bytes()[..32]), "another change keeps the password");
 
     let page = site.login("bob", "viewer", On::App("shop")).await.get(PAGE).await.body;
-    for text in [">Restricted<", "from 10.0.0.0/8, 192.0.2.7", "password of ann", "send 100/m"] {
+    for text in [">Restricted<", "from 10.0.0.0/8, 192.0.2.7", "password of ann", "to 100/m"] {
         assert!(page.contains(text), "{text}: {page}");
     }
     assert!(!page.contains("Limit clients") && !page.contains(&user.digest), "{page}");
