@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Programs that only print their help, and a tool that exports two images.
-const PROGRAMS: [(&str, &str); 5] = [
+pub(crate) const PROGRAMS: [(&str, &str); 5] = [
     ("flynn", "printf 'Commands:\\n    apps  list all apps\\n\\n'"),
     ("flynn-host", "printf 'Commands:\\n  install  Make this machine a server\\n\\n'"),
     ("flynn-init", "exit 1"),
@@ -33,7 +33,7 @@ pub(crate) fn write_programs(bin: PathBuf, programs: &[(&str, &str)]) -> PathBuf
 }
 
 /// Prepares a script of the repository to run on the stand-ins, with its cache in `dir`.
-pub(crate) fn script(name: &str, dir: &Path) -> Command {
+fn script(name: &str, dir: &Path) -> Command {
     let bin = write_programs(dir.join("bin"), &PROGRAMS);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let mut script = Command::new("bash");

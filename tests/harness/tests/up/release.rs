@@ -4,7 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::package::{script, write_programs};
+use crate::package::{PROGRAMS, write_programs};
+
+#[path = "release/resume.rs"]
+mod resume;
 
 /// Reports one linked crate and one that only tests use.
 const CARGO: &str = r#"[ "$1" = tree ] && echo 'itoa v1.0.0' && exit
@@ -31,6 +34,7 @@ impl Publisher {
     fn new() -> Self {
         let this = Self(tempfile::tempdir().unwrap());
         write_programs(this.path("tools"), &[("cargo", CARGO), ("curl", CURL)]);
+        write_programs(this.path("bin"), &PROGRAMS);
         write_programs(this.path("clients"), &CLIENTS);
         write_programs(this.path("manual"), &[("index.html", "")]);
         fs::create_dir_all(this.path("cache/images")).unwrap();
@@ -41,6 +45,12 @@ impl Publisher {
               gpg --armor --export-secret-keys "=$name" >"$name.asc"
             done
             gpgconf --kill gpg-agent"#);
+        // The checkout is an input of a release, so editing the real one must not affect a test.
+        this.ok(r#"mkdir checkout && cd checkout
+            cp -r "$REPOSITORY/script" . && ln -s "$REPOSITORY"/{packaging,layer1,LICENSE} .
+            git init -q && git config user.name Test && git config user.email test@example.com
+            git add script/version && git commit -qm First
+            ls script >.gitignore"#);
         this
     }
 
@@ -52,6 +62,7 @@ impl Publisher {
         let path = format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", self.path("tools").display());
         command.current_dir(&self.0).env("PATH", path).env("SERVED", self.path("site"));
         command.env("REPOSITORY", Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+        command.env("FLYNN_CACHE", self.path("cache")).env("GIT_CONFIG_GLOBAL", "/dev/null");
         command.output().unwrap()
     }
 
@@ -66,7 +77,7 @@ impl Publisher {
     fn release(&self, options: &str) -> Output {
         let common = "--url https://releases.test/ --clients clients --manual manual --debug";
         let words = common.split(' ').chain(options.split(' '));
-        self.run(script("script/release", self.0.path()).args(words))
+        self.run(Command::new("bash").args(["checkout/script/release", "--bin", "bin"]).args(words))
     }
 
     /// Publishes the first release.
@@ -131,7 +142,9 @@ fn parts_are_built_with_the_public_key_and_signed_later() {
     succeeded(release("--key public.asc --only amd64"));
     assert_refused(&release("--key other.asc"), "another commit, version, address or key");
     assert_refused(&release("--key key.asc --quick"), "other options for tests");
-    publisher.ok("chmod -R a-x+X parts");
+    publisher.ok("mv parts/amd64/flynn-build_* .");
+    assert_refused(&release("--key key.asc"), "does not match its checksums");
+    publisher.ok("mv flynn-build_* parts/amd64 && chmod -R a-x+X parts");
     succeeded(release("--key key.asc"));
     assert_eq!(publisher.ok("site/1.0.0/flynn_1.0.0_darwin_arm64"), "darwin arm64\n");
     publisher.ok("cmp {parts/amd64,site/apt/pool}/flynn_1.0.0_amd64.deb");
