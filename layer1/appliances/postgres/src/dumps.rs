@@ -18,6 +18,7 @@ use crate::databases::{Connection, connect, create_empty, drop_database, order, 
 use crate::load::upload::{Mode, unreadable};
 use crate::load::{DUMP_OPTIONS, Target};
 use crate::locale::Locale;
+use crate::logins::{self, Change};
 use crate::server::Installation;
 
 /// The prefixes of the database that is being loaded, and of the one that it replaced.
@@ -27,13 +28,7 @@ const TERMINATE_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) async fn dump(server: &Connection, name: &str, output: &mut Output) -> Result<()> {
     let mut command = client_tool("pg_dump")?;
-    command.args([
-        "--format=custom",
-        "--no-owner",
-        "--no-acl",
-        "--encoding=UTF8",
-        "--lock-wait-timeout=60s",
-    ]);
+    command.args(["--format=custom", "--no-owner", "--encoding=UTF8", "--lock-wait-timeout=60s"]);
     command.env("PGHOST", &server.host).env("PGPORT", server.port.to_string());
     command.env("PGUSER", &server.user).env("PGPASSWORD", &server.password.0);
     output.run(command.env("PGDATABASE", name).env("PGOPTIONS", DUMP_OPTIONS)).await
@@ -82,7 +77,7 @@ pub(crate) async fn replace(
     };
     let restored = restored.await;
     if restored.is_ok() {
-        crate::logins::refresh_reader(target, database).await;
+        logins::refresh_reader(target, database, Change::Database).await;
     }
     if let Err(error) = drop_copies(target, &client, name).await {
         tracing::warn!(%error, "cannot drop a temporary database, retrying later");

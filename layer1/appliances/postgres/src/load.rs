@@ -8,6 +8,7 @@ mod adapt;
 mod cluster;
 mod downgrade;
 mod lexer;
+mod roles;
 mod script;
 mod session;
 mod statement;
@@ -21,6 +22,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 
 pub use self::cluster::load_cluster;
+use self::roles::{PRIVILEGES, Roles};
 use self::script::Script;
 use self::session::Session;
 use crate::databases::{Connection, Database, Secret};
@@ -153,7 +155,7 @@ pub(crate) struct Target<'a> {
 }
 
 impl Target<'_> {
-    /// Loads a dump that was made with `--no-owner --no-acl` into an empty database.
+    /// Loads a dump that was made with `--no-owner` into an empty database.
     pub(crate) async fn load(
         self,
         into: &Database,
@@ -167,9 +169,10 @@ impl Target<'_> {
     pub(crate) async fn load_untrusted(
         self,
         into: &Database,
+        former_owner: &str,
         input: impl Read + Send + 'static,
     ) -> Result<Report, LoadError> {
-        self.load_with(None, into, &into.user, input).await
+        self.load_with(None, into, former_owner, input).await
     }
 
     async fn load_with(
@@ -184,10 +187,22 @@ impl Target<'_> {
         client.batch_execute("SET synchronous_commit = on").await?;
         let report = Report { database: into.name.clone(), ..Report::default() };
         let owners = (into.user.clone(), Some(former_owner.to_owned()));
+        let roles = Roles::new(&client, &into.user, Some(former_owner)).await?;
         let mut session = Session::new(client, admin, owners, report);
         let mut script = Script::new(input)?;
         while let Some(sql) = script.next_statement()? {
-            session.run(&sql, &mut script).await?;
+            let sql = match String::from_utf8(sql) {
+                Ok(sql) if PRIVILEGES.iter().any(|prefix| sql.starts_with(prefix)) => roles
+                    .privilege(&sql, script.version, &mut session.report)
+                    .map(|(sql, _)| sql.into_bytes()),
+                // The owner grants what another role had passed on.
+                Ok(sql) if sql.starts_with("SET SESSION AUTHORIZATION ") => None,
+                Ok(sql) => roles.policy(sql, &mut session.report).map(String::into_bytes),
+                Err(invalid) => Some(invalid.into_bytes()),
+            };
+            if let Some(sql) = sql {
+                session.run(&sql, &mut script).await?;
+            }
         }
         Ok(session.finish().await)
     }

@@ -14,6 +14,11 @@ use crate::sql::literal;
 const READER: &str = "read";
 const CONSOLE: &str = "console";
 const GRANT_READING: &str = include_str!("logins/read.sql");
+pub(crate) const CLOSE_FUNCTIONS: &str = include_str!("logins/functions.sql");
+/// Has a row if the role `$1` has a privilege on or in the database `$2`.
+const HAS_PRIVILEGES: &str = "SELECT FROM pg_shdepend, pg_database d WHERE datname = $2 AND deptype = 'a' \
+     AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = $1) \
+     AND (dbid = d.oid OR (classid, objid) = (d.tableoid, d.oid)) LIMIT 1";
 const READER_CONNECTIONS: u16 = 20;
 const CONSOLE_CONNECTIONS: u16 = 5;
 /// How long a console's password is accepted. Its job may have to fetch an image first.
@@ -41,6 +46,14 @@ fn role(owner: &str, purpose: &str) -> String {
     format!("{owner}_{purpose}")
 }
 
+pub(crate) fn reader(owner: &str) -> String {
+    role(owner, READER)
+}
+
+pub(crate) fn console(owner: &str) -> String {
+    role(owner, CONSOLE)
+}
+
 fn login(database: &Database, purpose: &str) -> DatabaseLogin {
     DatabaseLogin {
         user: role(&database.user, purpose),
@@ -53,7 +66,7 @@ async fn exists(client: &Client, role: &str) -> Result<bool> {
 }
 
 pub(crate) async fn has_reader(client: &Client, database: &Database) -> Result<bool> {
-    exists(client, &role(&database.user, READER)).await
+    exists(client, &reader(&database.user)).await
 }
 
 /// Creates the role if it is missing, and sets its password.
@@ -81,26 +94,54 @@ async fn add_reader(
     let user = &reader.user;
     force(target, client, &format!("ALTER ROLE \"{user}\" SET default_transaction_read_only = on"))
         .await?;
-    force(target, &enter(target, database).await?, &GRANT_READING.replace("@reader@", user))
-        .await?;
+    let grants = format!("{}; {CLOSE_FUNCTIONS}", GRANT_READING.replace("@reader@", user));
+    force(target, &enter(target, database).await?, &grants).await?;
     Ok(reader)
 }
 
 async fn remove_reader(target: Target<'_>, client: &Client, database: &Database) -> Result<()> {
-    let user = role(&database.user, READER);
+    let user = reader(&database.user);
     if exists(client, &user).await? {
         order(&enter(target, database).await?, &format!("DROP OWNED BY \"{user}\"")).await?;
     }
     retire(target, client, &user).await
 }
 
-/// Gives an existing read-only login its password and privileges, after the owner's password or the database was
-/// replaced. That change is complete, so a failure here must not be reported as its own.
-pub(crate) async fn refresh_reader(target: Target<'_>, database: &Database) {
+/// What the read-only login has to follow.
+#[derive(Clone, Copy)]
+pub(crate) enum Change {
+    /// The owner's password was set.
+    Password,
+    /// A rotation has also closed the database to all other roles.
+    Rotation,
+    /// The database was replaced. Unless its dump had privileges for the login, that may read everything.
+    Database,
+}
+
+/// Updates an existing read-only login. The change is complete, so a failure here must not be reported as its own.
+pub(crate) async fn refresh_reader(target: Target<'_>, database: &Database, change: Change) {
     let refreshed: Result<()> = async {
         let client = connect(target.tasks, target.connection).await?;
-        if has_reader(&client, database).await? {
-            add_reader(target, &client, database).await?;
+        if !has_reader(&client, database).await? {
+            return Ok(());
+        }
+        let reader = login(database, READER);
+        ensure(target, &client, &reader, READER_CONNECTIONS).await?;
+        let (user, name) = (&reader.user, &database.name);
+        match change {
+            Change::Password => {}
+            Change::Rotation => {
+                let open = format!(
+                    "SET LOCAL synchronous_commit = on; GRANT CONNECT ON DATABASE \"{name}\" TO \"{user}\"; \
+                     {CLOSE_FUNCTIONS}"
+                );
+                force(target, &enter(target, database).await?, &open).await?;
+            }
+            Change::Database => {
+                if rows(&client, HAS_PRIVILEGES, &[user, name]).await?.is_empty() {
+                    add_reader(target, &client, database).await?;
+                }
+            }
         }
         Ok(())
     }
@@ -129,14 +170,14 @@ async fn open_console(
 
 /// Ends the consoles of an owner whose password is about to be replaced.
 pub(crate) async fn close_console(target: Target<'_>, client: &Client, owner: &str) -> Result<()> {
-    let user = role(owner, CONSOLE);
+    let user = console(owner);
     if exists(client, &user).await? { retire(target, client, &user).await } else { Ok(()) }
 }
 
 /// Removes both logins of a database that was dropped.
 pub(crate) async fn retire_all(target: Target<'_>, client: &Client, owner: &str) -> Result<()> {
     close_console(target, client, owner).await?;
-    retire(target, client, &role(owner, READER)).await
+    retire(target, client, &reader(owner)).await
 }
 
 async fn enter(target: Target<'_>, database: &Database) -> Result<Client> {

@@ -14,7 +14,8 @@ use tokio_postgres::Client;
 
 use crate::databases::{TIMEOUT, connect, force, order, rows};
 use crate::load::{Target, describe};
-use crate::logins;
+use crate::logins::{self, Change};
+use crate::retired;
 use crate::revocation::{end_logins, end_sessions, terminate};
 use crate::sql::{SqlError, literal};
 
@@ -27,15 +28,20 @@ const SETTINGS: &str = "SELECT setrole = 0, setdatabase = 0, setting FROM pg_dat
      AND NOT (setting LIKE 'default_transaction_read_only=%' AND 'flynn.disk_full=on' = ANY (setconfig))";
 /// The settings whose stored value is a list of quoted names, which `SET` would read as one name.
 const LISTS: [&str; 2] = ["search_path", "temp_tablespaces"];
-/// The owners of other databases that may connect to this one.
-const GUESTS: &str = "SELECT DISTINCT grantee::regrole::text FROM pg_database, aclexplode(datacl) \
-     WHERE datname = $1 AND grantee <> datdba AND grantee IN (SELECT datdba FROM pg_database) \
-     AND grantee NOT IN (SELECT oid FROM pg_roles WHERE rolsuper)";
+/// The other roles that have privileges, policies or objects in the database `$1`, or a membership with one of its own
+/// roles `$2`. `pg_shdepend` omits predefined roles. On the database itself, `PUBLIC` means the other apps of this server.
+const GUESTS: &str = "SELECT rolname::text FROM pg_roles r, pg_database d WHERE datname = $1 AND NOT rolsuper \
+     AND rolname <> ALL ($2::text[]) AND NOT starts_with(rolname, $3) AND r.oid IN ( \
+       SELECT refobjid FROM pg_shdepend WHERE dbid = d.oid OR (classid, objid) = (d.tableoid, d.oid) \
+       UNION ALL SELECT unnest(ARRAY[roleid, member]) FROM pg_auth_members \
+         WHERE ARRAY[pg_get_userbyid(roleid), pg_get_userbyid(member)]::text[] && $2::text[]) \
+     UNION ALL SELECT 'PUBLIC' WHERE has_database_privilege('public', $1::text, 'CONNECT, CREATE, TEMP')";
+const PRIVILEGES: &str = include_str!("moves/privileges.sql");
 /// Overrides the database's settings that affect the text of values, or would end the session.
 const FIXED_SETTINGS: &str = "SELECT set_config(name, value, false) FROM (VALUES ('DateStyle', 'ISO'), \
      ('IntervalStyle', 'postgres'), ('TimeZone', 'UTC'), ('extra_float_digits', '3'), ('bytea_output', 'hex'), \
-     ('quote_all_identifiers', 'off'), ('lock_timeout', '0'), ('transaction_timeout', '0')) wanted (name, value) \
-     WHERE current_setting(name, true) IS NOT NULL";
+     ('quote_all_identifiers', 'off'), ('lock_timeout', '0'), ('transaction_timeout', '0'), ('jit', 'off')) \
+     wanted (name, value) WHERE current_setting(name, true) IS NOT NULL";
 /// Each table and sequence with the statement that reads it. A partition counts towards its root, because the hash of
 /// an enum differs between databases. An extension's own rows depend on its version.
 const RELATIONS: &str = "SELECT relkind = 'S', coalesce(pg_partition_root(c.oid), c.oid::regclass)::text, \
@@ -63,14 +69,14 @@ pub(crate) async fn run(
         MoveStep::Check(source) => return server.check(source).await,
         MoveStep::Checksum => {
             let inventory = server.inspect().await?;
-            let contents = contents(&server.enter().await?).await;
+            let contents = contents(&server.enter().await?, &database.user).await;
             let contents = contents.map_err(|error| failed("cannot read the data", &error))?;
             return Ok(Inventory { contents, ..inventory });
         }
         MoveStep::Lock => server.lock().await?,
         MoveStep::Unlock => {
             server.unlock().await?;
-            logins::refresh_reader(target, database).await;
+            logins::refresh_reader(target, database, Change::Password).await;
         }
         MoveStep::Finish(source) => server.finish(&source.settings).await?,
     }
@@ -101,12 +107,15 @@ impl Server<'_> {
              WHERE datname = $1 AND datallowconn AND pg_get_userbyid(datdba) = $2"
         );
         let row = rows(&self.client, &query, &[name, user]).await?.pop().ok_or_else(missing)?;
-        let guests = rows(&self.client, GUESTS, &[name]).await?;
-        let obstacles = guests.iter().map(|guest| {
-            let role: &str = guest.get(0);
-            format!(
-                "the role {role} of another database has access, which cannot be moved: revoke it"
-            )
+        let own = vec![user.clone(), logins::reader(user), logins::console(user)];
+        let guests = rows(&self.client, GUESTS, &[name, &own, &retired::PREFIX]).await?;
+        let obstacles = guests.iter().map(|guest| match guest.get(0) {
+            "PUBLIC" => format!(
+                "other apps of the server have access, which cannot be moved: run REVOKE ALL ON DATABASE \"{name}\" FROM PUBLIC"
+            ),
+            role => format!(
+                "the privileges, memberships, policies or objects of the role {role} cannot be moved: revoke or drop them"
+            ),
         });
         let session = self.enter().await?;
         let extensions = rows(&session, "SELECT extname::text FROM pg_extension", &[]).await?;
@@ -233,7 +242,10 @@ async fn apply(
     owner.batch_execute(&statement).await
 }
 
-async fn contents(session: &Client) -> Result<BTreeMap<String, String>, tokio_postgres::Error> {
+async fn contents(
+    session: &Client,
+    owner: &str,
+) -> Result<BTreeMap<String, String>, tokio_postgres::Error> {
     let (mut contents, mut tables) = (BTreeMap::new(), BTreeMap::<String, Checksum>::new());
     for row in session.query(RELATIONS, &[]).await? {
         let (name, statement): (&str, &str) = (row.get(1), row.get(2));
@@ -248,6 +260,20 @@ async fn contents(session: &Client) -> Result<BTreeMap<String, String>, tokio_po
     }
     let large = tables.entry("the list of large objects".to_owned()).or_default();
     read(session, LARGE_OBJECTS, large).await?;
+    // The sum also reveals privileges that only the copy has. A newer extension may have more objects.
+    let all = tables.entry("the list of privileges".to_owned()).or_default();
+    let reader = logins::reader(owner);
+    let mut objects = pin!(session.query_raw(PRIVILEGES, [owner, &reader, retired::PREFIX]).await?);
+    while let Some(row) = objects.try_next().await? {
+        let (name, privileges): (&str, &str) = (row.try_get(0)?, row.try_get(1)?);
+        if !row.try_get::<_, bool>(2)? {
+            all.add(format!("{name}: {privileges}").as_bytes());
+        }
+        // There may be millions of these.
+        if !name.starts_with("large object ") {
+            contents.insert(format!("the access list of {name}"), privileges.to_owned());
+        }
+    }
     contents.extend(tables.into_iter().map(|(name, checksum)| (name, checksum.to_string())));
     Ok(contents)
 }

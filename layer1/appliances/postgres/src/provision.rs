@@ -16,6 +16,7 @@ pub use crate::databases::Connection;
 use crate::databases::{self, ConnectionLimit};
 use crate::load::Target;
 use crate::locale::Locale;
+use crate::logins::Change;
 use crate::{activity, dumps, logins, moves, removed, retired, revocation};
 
 const PASSWORD: &str = "PGPASSWORD";
@@ -113,7 +114,7 @@ impl Provider for Provisioner {
         let locale = Locale::parse(resource.env.get(LOCALE_VARIABLE).map(String::as_str))?;
         let database = Database::from_resource(resource, PASSWORD)?;
         self.create_database(&database, false, &locale).await?;
-        logins::refresh_reader(self.target(), &database).await;
+        logins::refresh_reader(self.target(), &database, Change::Password).await;
         Ok(())
     }
 
@@ -150,7 +151,7 @@ impl Provider for Provisioner {
         let database = Database { user, password, name };
         let locale = Locale::read(&self.connect().await?, &database.name).await?;
         revocation::rotate(self.target(), &database).await?;
-        logins::refresh_reader(self.target(), &database).await;
+        logins::refresh_reader(self.target(), &database, Change::Rotation).await;
         Ok(self.resource(&database, &locale))
     }
 
@@ -170,7 +171,7 @@ impl Provider for Provisioner {
         let locale = Locale::read(&client, &database.name).await?;
         logins::close_console(self.target(), &client, &database.user).await?;
         removed::restore(&client, &database).await?;
-        logins::refresh_reader(self.target(), &database).await;
+        logins::refresh_reader(self.target(), &database, Change::Password).await;
         Ok(self.resource(&database, &locale))
     }
 

@@ -126,7 +126,8 @@ impl Rotation<'_> {
         for owner in rows(&self.client, &owners, &[name]).await? {
             force(self.target, &session, &reassign(owner.get(0), user)).await?;
         }
-        order(&session, &REVOKE_OBJECTS.replace("@role@", &self.role.to_string())).await
+        let revoke = REVOKE_OBJECTS.replace("@role@", &self.role.to_string());
+        order(&session, &revoke.replace("@reader@", &crate::logins::reader(user))).await
     }
 
     /// Connects to an app's database, whatever its settings are. A closed one is opened for a moment.

@@ -87,17 +87,33 @@ impl Engine {
     }
 
     fn fingerprint(&self, platform: &Platform) -> anyhow::Result<String> {
-        let all = self.script(platform, "-fingerprint")?;
+        let all = self.script(platform, "-fingerprint")? + &self.privileges(platform)?;
         Ok(Vec::from_iter(all.lines().filter(|line| !line.contains(TABLE))).join("\n"))
+    }
+
+    fn privileges(&self, platform: &Platform) -> anyhow::Result<String> {
+        if self.provider != POSTGRES.provider {
+            return Ok(String::new());
+        }
+        self.script(platform, "-privileges-fingerprint")
     }
 
     /// Loads the collection into a new database. Its stale objects must fail a move, which then changes nothing.
     fn create(&self, platform: &Platform, options: &[&str], to: &[&str]) -> anyhow::Result<()> {
         platform.flynn(&[&["-a", APP, "resource", "add"], options, &[self.provider]].concat())?;
         self.script(platform, "")?;
+        if self.provider == POSTGRES.provider {
+            // The shared server has no read-only logins.
+            if !options.contains(&self.shared_server) {
+                platform.flynn(&["-a", APP, "pg", "read-only", "add"])?;
+            }
+            self.script(platform, "-privileges")?;
+        }
         if self.provider != MONGODB.provider {
+            let before = self.privileges(platform)?;
             let (has_moved, output) = run(platform, &[&["-a", APP, self.console[0], "move"], to])?;
             ensure!(!has_moved && output.contains("stale_"), "{output}");
+            awkward::ensure_equal(&self.privileges(platform)?, &before)?;
         }
         self.query(platform, self.prepare).map(drop)
     }

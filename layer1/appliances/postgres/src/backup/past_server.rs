@@ -142,7 +142,7 @@ impl<'a> PastServer<'a> {
         let dump = self.installation.command("pg_dump", self.account);
         let dump = dump.env("PGHOST", &self.socket_dir).env("PGPORT", &PORT.to_string());
         let dump = dump.env("PGUSER", "postgres").env("PGDATABASE", database);
-        let options = ["--no-owner", "--no-acl", "--encoding=UTF8", "--compress=1", "--no-sync"];
+        let options = ["--no-owner", "--encoding=UTF8", "--compress=1", "--no-sync"];
         dump.env("PGOPTIONS", DUMP_OPTIONS)
             .args(options)
             .args(["--file"])

@@ -29,7 +29,7 @@ pub(super) async fn restore(
         let target = Target { tasks: &source.tasks, connection: target };
         let dump = File::open(dir.join(DUMP))?;
         warnings(match is_untrusted {
-            true => target.load_untrusted(&into, dump).await?,
+            true => target.load_untrusted(&into, &owner, dump).await?,
             false => target.load(&into, &owner, dump).await?,
         })
     };

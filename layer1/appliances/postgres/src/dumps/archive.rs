@@ -35,15 +35,15 @@ pub(super) fn directory(path: &Path, drops: bool) -> io::Result<impl Read + Send
     convert(path, &["--format=directory", "/proc/self/fd/0"], drops)
 }
 
-/// The database's settings need `--create`, with which `--clean` would drop no objects. So they are a run of their own.
-fn convert(
-    input: &Path,
-    source: &[&str],
-    drops: bool,
-) -> io::Result<io::Chain<PgRestore, PgRestore>> {
+/// The database's owner, settings and privileges need `--create`, with which `--clean` would drop no objects. So with
+/// `drops`, the first two are a run of their own, and the database keeps its privileges.
+fn convert(input: &Path, source: &[&str], drops: bool) -> io::Result<Box<dyn Read + Send>> {
+    if !drops {
+        return Ok(Box::new(PgRestore::start(input, &["--create"], source)?));
+    }
     let settings = PgRestore::start(input, &["--create", "--use-list=/dev/null"], source)?;
-    let options: &[&str] = if drops { &["--clean", "--if-exists"] } else { &[] };
-    Ok(settings.chain(PgRestore::start(input, options, source)?))
+    let objects = PgRestore::start(input, &["--no-owner", "--clean", "--if-exists"], source)?;
+    Ok(Box::new(settings.chain(objects)))
 }
 
 /// The output of `pg_restore`. It ends with an error unless the process succeeded.
@@ -56,7 +56,7 @@ impl PgRestore {
     fn start(input: &Path, options: &[&str], source: &[&str]) -> io::Result<Self> {
         let mut command = client_tool("pg_restore").map_err(io::Error::other)?.into_std();
         let errors = tempfile::tempfile()?;
-        command.args(["--no-owner", "--no-acl", "--file=-"]).args(options).args(source);
+        command.arg("--file=-").args(options).args(source);
         command.stdin(File::open(input)?).stdout(Stdio::piped()).stderr(errors.try_clone()?);
         Ok(Self { child: command.spawn()?, errors })
     }

@@ -1,4 +1,4 @@
-//! Rewrites the statements of a dump that name its database or that database's role, for a copy.
+//! Rewrites the settings of a dumped database for a copy.
 
 use super::script::{quote_identifier, split_identifier};
 
@@ -32,35 +32,9 @@ pub(super) fn setting(sql: &str, database: &str) -> Vec<String> {
     statements
 }
 
-/// A policy for the role of an app, as a policy for the current user.
-pub(super) fn policy(sql: &str) -> Option<String> {
-    let table = split_identifier(sql.strip_prefix("CREATE POLICY ")?)?.1;
-    let mut is_quoted = false;
-    let mut unquoted = table.char_indices().filter(|(_, character)| {
-        is_quoted ^= *character == '"';
-        !is_quoted
-    });
-    let (at, _) =
-        unquoted.find(|(at, character)| *character == '(' || table[*at..].starts_with(" TO "))?;
-    let (role, rest) = split_identifier(table[at..].strip_prefix(" TO ")?)?;
-    let is_app = role.len() == 32 && role.bytes().all(|byte| byte.is_ascii_hexdigit());
-    is_app.then(|| format!("{} TO CURRENT_USER{rest}", &sql[..sql.len() - table.len() + at]))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_role_of_a_policy_is_replaced() {
-        let role = "0a".repeat(16);
-        let head = format!("CREATE POLICY \"p TO x\" ON s.\"( TO {role}\" FOR SELECT");
-        let replaced = policy(&format!("{head} TO \"{role}\" USING (true);"));
-        assert_eq!(replaced, Some(format!("{head} TO CURRENT_USER USING (true);")));
-        for rest in [" TO pg_monitor;".to_owned(), format!(" USING (a = ' TO {role} ');")] {
-            assert_eq!(policy(&format!("{head}{rest}")), None);
-        }
-    }
 
     #[test]
     fn the_disk_guard_is_not_copied() {

@@ -38,6 +38,8 @@ pub(super) struct Script {
     position: usize,
     /// Whether a backslash is an escape in ordinary strings.
     pub(super) has_escapes: bool,
+    /// The major version of the dumped server, once its comment was read.
+    pub(super) version: Option<u32>,
     /// Set while the data of a `COPY` statement follows.
     in_copy: bool,
     /// The first chunk of that data, if it was read ahead.
@@ -59,6 +61,7 @@ impl Script {
             line: Vec::new(),
             position: 0,
             has_escapes: false,
+            version: None,
             in_copy: false,
             first_rows: None,
             at_line_start: true,
@@ -107,7 +110,11 @@ impl Script {
             let line =
                 || String::from_utf8_lossy(&text[..length.min(MAX_COMMAND)]).trim_end().to_owned();
             match token {
-                Token::Comment if sql.is_empty() => return Ok(Some(Item::Comment(line()))),
+                Token::Comment if sql.is_empty() => {
+                    let comment = line();
+                    self.version = super::downgrade::dumped_version(&comment).or(self.version);
+                    return Ok(Some(Item::Comment(comment)));
+                }
                 Token::Command if sql.is_empty() => return Ok(Some(Item::Command(line()))),
                 Token::Command => {
                     return Err(io::Error::other(format!(

@@ -12,7 +12,7 @@ const SUSPEND: &str = include_str!("suspend.sql");
 const SUSPENDED: &str = "SELECT * FROM pg_catalog.jsonb_to_recordset(pg_catalog.current_setting('flynn.suspended')::jsonb) \
      AS (resume text, validate text, comment text)";
 /// The first of these statements after a `COPY` follows the last row.
-const AFTER_ROWS: [&str; 3] = ["CREATE ", "ALTER TABLE ", "REFRESH "];
+const AFTER_ROWS: [&str; 4] = ["CREATE ", "ALTER TABLE ", "REFRESH ", "REVOKE "];
 /// What `pg_restore --create` writes about the dumped database itself.
 const DATABASE: [&str; 4] =
     ["CREATE DATABASE ", "COMMENT ON DATABASE ", "ALTER DATABASE ", "ALTER ROLE "];
@@ -118,8 +118,7 @@ impl Session {
         if starts_with(&AFTER_ROWS) {
             self.resume().await;
         }
-        let is_copy = self.former_owner.is_some();
-        if is_copy && starts_with(&DATABASE) {
+        if self.former_owner.is_some() && starts_with(&DATABASE) {
             self.copy_setting(sql).await;
             return Ok(());
         }
@@ -132,8 +131,6 @@ impl Session {
             && sql.contains(" ADD CONSTRAINT ")
         {
             self.add_constraint(sql.trim_end_matches(';'), None).await
-        } else if is_copy && let Some(policy) = adapt::policy(sql) {
-            self.client.batch_execute(&policy).await
         } else {
             self.client.batch_execute(sql).await
         };

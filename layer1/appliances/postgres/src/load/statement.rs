@@ -6,8 +6,10 @@ use tokio_postgres::error::SqlState;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     Run,
-    /// It is specific to the source server: roles, privileges or the database itself.
+    /// It is specific to the source server: roles or the database itself.
     Skip,
+    /// It grants or revokes privileges.
+    Privilege,
     /// It creates Heroku's schema, which is skipped with a note.
     HerokuSchema,
     /// It begins or commits a transaction.
@@ -39,10 +41,11 @@ pub(super) fn classify(sql: &str, words: &[&str]) -> Action {
         ["rollback", ..] if has(&["to"]) => Action::Run,
         ["rollback" | "abort", ..] | ["prepare", "transaction", _] => Action::Rollback,
         ["begin" | "commit" | "end" | "start", ..] => Action::Transaction,
-        ["grant" | "revoke", ..] | ["alter", "default", "privileges", ..] => Action::Skip,
+        ["grant" | "revoke", ..] | ["alter", "default", "privileges", ..] => Action::Privilege,
         ["set" | "reset", "session", "authorization", ..] | ["set", "role", ..] => Action::Skip,
         ["alter", "database", ..] | ["alter", "role", _, "in", "database", ..] => Action::Setting,
         ["create" | "drop", "database", ..] | ["comment", "on", "database", ..] => Action::Skip,
+        ["security", "label", ..] if has(&["on", "database"]) => Action::Skip,
         ["alter", rest @ ..] if changes_owner(rest) => Action::Skip,
         // Existing schemas and extensions are reused.
         ["drop", "extension" | "schema", ..] | ["comment", "on", "extension", ..] => Action::Skip,
@@ -77,7 +80,7 @@ pub(super) fn classify(sql: &str, words: &[&str]) -> Action {
         }
         ["create" | "alter", "index", ..]
         | ["create", "unique", "index", ..]
-        | ["comment", "on", "index" | "constraint", ..]
+        | ["comment", "on", "index" | "constraint" | "policy", ..]
         | ["refresh", ..] => Action::Attempt,
         _ => Action::Run,
     }
@@ -125,9 +128,6 @@ mod tests {
         for statement in [
             "ALTER TABLE public.users OWNER TO alice;",
             "\nALTER FUNCTION public.f(a integer, b text) OWNER TO \"Al-ice\";",
-            "GRANT ALL ON TABLE public.users TO alice;",
-            "REVOKE USAGE ON SCHEMA public FROM PUBLIC;",
-            "ALTER DEFAULT PRIVILEGES FOR ROLE alice GRANT SELECT ON TABLES TO bob;",
             "SET SESSION AUTHORIZATION 'alice';",
             "COMMENT ON EXTENSION citext IS 'a; b';",
             "DROP SCHEMA IF EXISTS audit;",

@@ -11,12 +11,13 @@ use tokio::sync::oneshot;
 use tokio_postgres::NoTls;
 use tokio_postgres::error::SqlState;
 
+use super::roles::{PUBLIC, Roles};
 use super::script::{Item, Script, Statement};
 use super::session::Session;
 use super::statement::{Action, classify};
-use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, adapt, downgrade, one_line};
+use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, downgrade, one_line};
 use crate::databases::Database;
-use crate::sql;
+use crate::{logins, sql};
 
 /// Drops all objects in the database.
 const EMPTY: &str = "DO $$ DECLARE name text; BEGIN \
@@ -27,6 +28,10 @@ const EMPTY: &str = "DO $$ DECLARE name text; BEGIN \
     CREATE SCHEMA public; END $$";
 const HAS_SETTINGS: &str = "EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, pg_catalog.pg_database d \
      WHERE d.oid = setdatabase AND datname = pg_catalog.current_database())";
+/// The objects that can have default privileges.
+const OBJECTS: &str = "SELECT ARRAY(SELECT oid FROM pg_catalog.pg_class UNION ALL SELECT oid FROM pg_catalog.pg_proc \
+     UNION ALL SELECT oid FROM pg_catalog.pg_type UNION ALL SELECT oid FROM pg_catalog.pg_namespace)";
+const REVOKE_INHERITED: &str = include_str!("inherited.sql");
 /// While a restore waits for a lock, the app's queries wait behind it.
 const SETUP: &str = "SET synchronous_commit = on; SET lock_timeout = '2min'";
 /// What `pg_dump` writes to reconnect and to protect psql.
@@ -59,6 +64,11 @@ impl Target<'_> {
         let options = if mode == Mode::Lenient { SESSION_OPTIONS } else { &options };
         let client = self.connect(&into.name, (&into.user, &into.password), options).await;
         let client = client.map_err(|error| failure("cannot connect to the database", &error))?;
+        let roles = Roles::new(&client, &into.user, None).await;
+        let roles = roles.map_err(|error| failure("cannot list the roles", &error))?;
+        let old_objects = client.query_one(OBJECTS, &[]).await.and_then(|row| row.try_get(0));
+        let old_objects =
+            old_objects.map_err(|error| failure("cannot list the objects", &error))?;
         let (cancel, (_waiting, abandoned)) = (client.cancel_token(), oneshot::channel::<()>());
         let report = Report { database: into.name.clone(), is_long: true, ..Report::default() };
         let mut session = Session::new(client, None, (into.user.clone(), None), report);
@@ -71,6 +81,9 @@ impl Target<'_> {
                 session,
                 script,
                 mode,
+                roles,
+                old_objects,
+                reset_roles: Vec::new(),
                 has_settings: false,
                 in_pg_dump: false,
                 newer: None,
@@ -94,6 +107,11 @@ struct Upload {
     session: Session,
     script: Script,
     mode: Mode,
+    roles: Roles,
+    /// The OIDs of the objects that the database had before.
+    old_objects: Vec<u32>,
+    /// The roles that have only the dump's privileges on all other objects.
+    reset_roles: Vec<String>,
     /// Whether the database has settings of its own, which those of the dump do not replace.
     has_settings: bool,
     /// Set between the first and the last comment that `pg_dump` writes.
@@ -136,6 +154,9 @@ impl Upload {
             format!("pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND {HAS_OBJECTS}");
         if !self.is_true(&has_data).await? && had_objects {
             return Err(empty_dump("pg"));
+        }
+        if self.roles.reader.as_ref().is_some_and(|reader| !self.reset_roles.contains(reader)) {
+            self.execute(logins::CLOSE_FUNCTIONS).await?;
         }
         // A constraint that fails here is the dump's fault. After any other failure, the outcome is unknown.
         self.execute("SET CONSTRAINTS ALL IMMEDIATE").await?;
@@ -184,10 +205,12 @@ impl Upload {
             sql = downgrade::table(sql, |note| self.session.report.note(&note));
         }
         let words: Vec<_> = words.iter().map(String::as_str).collect();
-        if matches!(words[..], ["create" | "refresh", ..] | ["alter", "table", ..]) {
+        if matches!(words[..], ["create" | "refresh" | "revoke", ..] | ["alter", "table", ..]) {
             self.session.resume().await;
         }
+        let Some(sql) = self.roles.policy(sql, &mut self.session.report) else { return Ok(()) };
         let result = match classify(&sql, &words) {
+            Action::Privilege => self.privilege(&sql).await,
             Action::Skip => Ok(()),
             Action::Transaction if self.session.in_transaction => Ok(()),
             Action::Rollback => {
@@ -201,6 +224,7 @@ impl Upload {
                 Ok(())
             }
             Action::Setting => {
+                self.roles.detect_owner(&sql);
                 if !self.has_settings {
                     self.session.copy_setting(&sql).await;
                 }
@@ -221,7 +245,6 @@ impl Upload {
                 Err(error)
             }),
             _ if self.mode == Mode::Lenient => {
-                let sql = adapt::policy(&sql).unwrap_or(sql);
                 let done = self.session.run(sql.as_bytes(), &mut self.script).await;
                 return done.map_err(|error| self.stopped(&sql, error));
             }
@@ -237,13 +260,34 @@ impl Upload {
             }
             Action::Attempt if self.in_pg_dump => self.attempt(&sql).await,
             Action::Run | Action::Transaction | Action::EmptyView | Action::Attempt => {
-                self.session.execute(adapt::policy(&sql).as_ref().unwrap_or(&sql)).await
+                self.session.execute(&sql).await
             }
         };
         match result {
             Err(error) if self.mode == Mode::Lenient => self.session.warn(&sql, &error),
             Err(error) => return Err(self.failed(&sql, &error)),
             Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    async fn privilege(&mut self, sql: &str) -> Result<(), tokio_postgres::Error> {
+        let rewritten = self.roles.privilege(sql, self.script.version, &mut self.session.report);
+        let Some((sql, grantee)) = rewritten else { return Ok(()) };
+        // A read-only login that the dump never names keeps its default privileges.
+        let reader = self.roles.reader.clone().filter(|reader| *reader == grantee);
+        for role in reader.into_iter().chain([PUBLIC.to_owned()]) {
+            if !self.reset_roles.contains(&role) {
+                for row in
+                    self.session.client.query(REVOKE_INHERITED, &[&self.old_objects, &role]).await?
+                {
+                    self.session.execute(row.try_get(0)?).await?;
+                }
+                self.reset_roles.push(role);
+            }
+        }
+        if let Err(error) = self.session.attempt(&sql).await {
+            self.session.warn(&sql, &error);
         }
         Ok(())
     }

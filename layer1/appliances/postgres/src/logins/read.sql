@@ -16,11 +16,4 @@ BEGIN
   LOOP
     EXECUTE command || ' TO "@reader@"';
   END LOOP;
-  -- These run with the owner's rights. A dump has no privileges, so a restore would open them to the role again.
-  FOR command IN
-    SELECT format('REVOKE EXECUTE ON ROUTINE %s FROM PUBLIC', oid::regprocedure) FROM pg_proc
-      WHERE proowner = owner AND prosecdef
-  LOOP
-    EXECUTE command;
-  END LOOP;
 END $flynn$

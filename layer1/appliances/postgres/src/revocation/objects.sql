@@ -1,5 +1,6 @@
 -- Revokes the privileges of all others on a role's objects in the current database, and its default privileges for them.
 -- PUBLIC keeps what PostgreSQL gives it by default: routines, types and the schema public.
+-- The read-only login, whose password changes too, keeps its privileges on an object unless it could pass one on.
 DO $flynn$
 DECLARE
   own oid[] := ARRAY(SELECT oid FROM pg_roles WHERE oid = @role@ OR rolname = 'pg_database_owner');
@@ -24,6 +25,7 @@ BEGIN
         defaclrole, defaclacl, CASE defaclobjtype WHEN 'f' THEN 'EXECUTE' WHEN 'T' THEN 'USAGE' ELSE '' END FROM pg_default_acl
     ) objects (command, owner, acl, public_keeps), aclexplode(acl)
     WHERE acl IS NOT NULL AND owner = ANY (own) AND grantee <> ALL (own) AND (grantee <> 0 OR strpos(public_keeps, privilege_type) = 0)
+      AND (pg_get_userbyid(grantee) <> '@reader@' OR is_grantable)
   LOOP
     EXECUTE statement;
   END LOOP;

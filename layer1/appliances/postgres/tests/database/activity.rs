@@ -1,16 +1,10 @@
 //! Sessions, slow queries, and the logins besides the owner's.
 
-use appliance_api::provider::{DatabaseLogin, LoginRequest, MoveStep, ProviderClient, Provisioned};
-use kit_tasks::Tasks;
-use serde_json::Value;
+use appliance_api::provider::{LoginRequest, MoveStep, Provisioned};
 
-use crate::single_server::{APP_CONNECTIONS, known_volume, provisioner, start, until_running};
-use crate::support::{TIMEOUT, free_port, query, superuser};
-
-fn url(resource: &Provisioned, login: &DatabaseLogin) -> String {
-    let owner = format!("{}:{}", resource.env["PGUSER"], resource.env["PGPASSWORD"]);
-    resource.env["DATABASE_URL"].replace(&owner, &format!("{}:{}", login.user, login.password))
-}
+use crate::server::Server;
+use crate::single_server::APP_CONNECTIONS;
+use crate::support::{query, superuser};
 
 async fn run(resource: &Provisioned, sql: &str) -> Vec<String> {
     query(&resource.env["DATABASE_URL"], sql).await.unwrap()
@@ -18,13 +12,10 @@ async fn run(resource: &Provisioned, sql: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_database_at_its_limit_reports_it_and_still_has_a_console() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
-    until_running(&start(volume.path(), port, &tasks).await).await;
-    let api = provisioner(port, &tasks).await;
-    let provider = ProviderClient::new(api.clone(), "/databases");
-    let create =
-        async || api.post_json::<_, Provisioned>("/databases", &Value::Null).await.unwrap();
-    let (shop, other) = (create().await, create().await);
+    let server = Server::start().await;
+    let provider = &server.provider;
+    let (shop, other) = (server.create().await, server.create().await);
+    server.alter_role(&shop, &format!("CONNECTION LIMIT {APP_CONNECTIONS}")).await;
     let mut leaked = Vec::new();
     for _ in 0..APP_CONNECTIONS {
         let connected = tokio_postgres::connect(&shop.env["DATABASE_URL"], tokio_postgres::NoTls);
@@ -34,7 +25,7 @@ async fn a_database_at_its_limit_reports_it_and_still_has_a_console() {
     let sessions = provider.sessions(&shop).await.unwrap();
     assert_eq!((sessions.len(), sessions[0].state.as_str()), (leaked.len(), "idle"));
 
-    let console = url(&shop, &provider.login(&shop, LoginRequest::Console).await.unwrap().unwrap());
+    let console = server.login(&shop, LoginRequest::Console).await.unwrap();
     let created = "CREATE TABLE t AS SELECT pg_sleep(0.2)::text; SELECT tableowner FROM pg_tables WHERE tablename = 't'";
     assert_eq!(query(&console, created).await.unwrap(), [shop.env["PGUSER"].clone()]);
     let slow = provider.slow_queries(&shop).await.unwrap();
@@ -49,19 +40,15 @@ async fn a_database_at_its_limit_reports_it_and_still_has_a_console() {
     assert!(provider.close_sessions(&shop, None).await.unwrap().count >= leaked.len() - 1);
     provider.rotate(&shop).await.unwrap();
     assert!(query(&console, "SELECT 1").await.is_err(), "a console outlives a rotation");
-    tasks.shutdown(TIMEOUT).await;
+    server.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_only_login_reads_old_and_new_tables_until_it_is_removed() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
-    until_running(&start(volume.path(), port, &tasks).await).await;
-    let api = provisioner(port, &tasks).await;
-    let provider = ProviderClient::new(api.clone(), "/databases");
-    let shop: Provisioned = api.post_json("/databases", &Value::Null).await.unwrap();
-    let login = async |of: &Provisioned, request| {
-        provider.login(of, request).await.unwrap().map(|login| url(of, &login))
-    };
+    let server = Server::start().await;
+    let provider = &server.provider;
+    let shop = server.create().await;
+    let login = async |of: &Provisioned, request| server.login(of, request).await;
     run(&shop, "CREATE TABLE old AS SELECT 1 AS n").await;
     run(
         &shop,
@@ -98,6 +85,6 @@ async fn a_read_only_login_reads_old_and_new_tables_until_it_is_removed() {
     assert_eq!(login(&shop, LoginRequest::RemoveReadOnly).await, None);
     assert!(query(&reader, "SELECT 1").await.is_err());
     let left = "SELECT rolname FROM pg_roles WHERE rolname LIKE '%\\_read' AND rolcanlogin";
-    assert_eq!(query(&superuser(port), left).await.unwrap(), [""; 0]);
-    tasks.shutdown(TIMEOUT).await;
+    assert_eq!(query(&superuser(server.port), left).await.unwrap(), [""; 0]);
+    server.stop().await;
 }

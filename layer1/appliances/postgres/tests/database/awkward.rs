@@ -2,15 +2,13 @@
 
 use std::io::Cursor;
 
-use appliance_api::provider::{ProviderClient, Provisioned};
+use appliance_api::provider::Provisioned;
 use appliance_postgres::load::load_cluster;
-use futures_util::TryStreamExt as _;
-use kit_tasks::Tasks;
-use serde_json::Value;
 use tokio::process::Command;
 
-use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{PASSWORD, TIMEOUT, connection, free_port, query, superuser};
+use crate::privileges::privileges;
+use crate::server::Server;
+use crate::support::{PASSWORD, connection, query, superuser};
 
 const BACKUP: &str = include_str!("../../../../controller/src/integrations/backup/dump.sh");
 /// What the schema `stale` has that cannot be recreated. The comment of the index is one more warning.
@@ -39,19 +37,18 @@ pub(crate) async fn psql(resource: &Provisioned, script: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn awkward_data_survives_restore_reset_copy_and_cluster_restore() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
-    until_running(&start(volume.path(), port, &tasks).await).await;
-    let api = provisioner(port, &tasks).await;
-    let provider = ProviderClient::new(api.clone(), "/databases");
-    let create =
-        async || api.post_json::<_, Provisioned>("/databases", &Value::Null).await.unwrap();
-    let (shop, copy) = (create().await, create().await);
+    let server = Server::start().await;
+    let provider = &server.provider;
+    let (shop, copy) = (server.create().await, server.create().await);
     psql(&shop, "postgres.sql").await;
+    psql(&shop, "postgres-privileges.sql").await;
+    let granted = privileges(&shop).await;
     let expected = psql(&shop, "postgres-fingerprint.sql").await;
     let check = async |resource: &Provisioned, warnings: &[String]| {
         let found = psql(resource, "postgres-fingerprint.sql").await;
         let differs = expected.lines().zip(found.lines()).find(|(one, other)| one != other);
         assert!(found == expected, "{differs:#?} {warnings:#?}");
+        assert_eq!(privileges(resource).await, granted);
         assert_eq!(warnings.len(), STALE.len() + 1, "{warnings:#?}");
         for name in STALE {
             assert!(warnings.iter().any(|it| it.contains(name)), "{name}: {warnings:#?}");
@@ -64,16 +61,17 @@ async fn awkward_data_survives_restore_reset_copy_and_cluster_restore() {
     query(&shop.env["DATABASE_URL"], settings).await.unwrap();
     let name = &shop.env["PGDATABASE"];
     let mut backup = Command::new("bash");
-    backup.args(["-c", BACKUP, "backup", "database", name]).env("PGPORT", port.to_string());
+    backup.args(["-c", BACKUP, "backup", "database", name]).env("PGPORT", server.port.to_string());
     backup.envs([("PGHOST", "127.0.0.1"), ("PGUSER", "flynn"), ("PGPASSWORD", PASSWORD)]);
     let backup = Cursor::new(output(&mut backup).await);
-    let dump = provider.dump(&shop).await.unwrap().into_data();
-    let dump = dump.try_collect::<Vec<_>>().await.unwrap().concat();
+    let dump = server.dump(&shop).await;
 
     let copied = provider.copy(&copy, &shop).await.unwrap().finish(|_| {}).await;
     let copied = copied.map_err(|error| error.to_string());
-    query(&superuser(port), &format!("DROP DATABASE \"{name}\" WITH (FORCE)")).await.unwrap();
-    let reports = load_cluster(&tasks, &connection(port), &[], backup).await.unwrap();
+    query(&superuser(server.port), &format!("DROP DATABASE \"{name}\" WITH (FORCE)"))
+        .await
+        .unwrap();
+    let reports = load_cluster(&server.tasks, &connection(server.port), &[], backup).await.unwrap();
     assert_eq!((&reports[0].errors, copied.as_ref().err()), (&Vec::new(), None));
     check(&shop, &reports[0].warnings).await;
     check(&copy, &copied.unwrap()).await;
@@ -85,5 +83,5 @@ async fn awkward_data_survives_restore_reset_copy_and_cluster_restore() {
         let transfer = provider.restore(resource, |request| request.body(dump.clone()));
         check(resource, &transfer.await.unwrap().finish(|_| {}).await.unwrap()).await;
     }
-    tasks.shutdown(TIMEOUT).await;
+    server.stop().await;
 }

@@ -13,6 +13,8 @@ use kit_storage::Storage;
 use kit_tasks::{Running, Tasks};
 use serde_json::{Value, json};
 
+use crate::awkward::psql;
+use crate::privileges::privileges;
 use crate::single_server::{known_volume, provisioner, start, until_running};
 use crate::support::{TIMEOUT, connection, free_port, query, superuser, until_answer, volume};
 
@@ -26,6 +28,8 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     run(&shop, "CREATE EXTENSION citext; CREATE TABLE orders AS SELECT 'in base'::citext").await;
     run(&shop, "CREATE TABLE offers (until timestamptz CHECK (until > now()))").await;
     run(&shop, "INSERT INTO offers VALUES (now() + '1 ms')").await;
+    let resource = |created: &Value| serde_json::from_value(created.clone()).unwrap();
+    psql(&resource(&shop), "postgres-privileges.sql").await;
     let database = shop["env"]["PGDATABASE"].as_str().unwrap();
     let in_shop = superuser(port).replace("/postgres?", &format!("/{database}?"));
     query(&in_shop, "CREATE EXTENSION dblink").await.unwrap();
@@ -57,6 +61,7 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     assert_eq!(service.restore(&shop, before_mistake, &copy).await, "");
     assert_eq!(run(&copy, "TABLE orders").await, ["in base", "service down", "storage down"]);
     assert_eq!(run(&copy, "SELECT count(*) FROM offers, dblink_get_connections()").await, ["1"]);
+    assert_eq!(privileges(&resource(&copy)).await, privileges(&resource(&shop)).await);
     let copy_name = copy["env"]["PGDATABASE"].as_str().unwrap();
     let result = until_answer(&service.api, &format!("/restores/{copy_name}"), |_| true).await;
     assert!(result["warnings"][0].as_str().unwrap().contains("offers_until_check"), "{result}");

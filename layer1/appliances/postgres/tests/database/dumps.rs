@@ -2,32 +2,22 @@
 
 use std::any::Any;
 
-use appliance_api::provider::{ProviderClient, Provisioned};
+use appliance_api::provider::Provisioned;
 use appliance_provider::conformance;
-use futures_util::TryStreamExt as _;
-use kit_tasks::Tasks;
-use serde_json::Value;
 
 use crate::load::UNLOADABLE;
-use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{TIMEOUT, free_port, query, superuser};
+use crate::server::Server;
+use crate::support::{query, superuser};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restore_replaces_all_data_or_nothing() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
-    until_running(&start(volume.path(), port, &tasks).await).await;
-    let api = provisioner(port, &tasks).await;
-    let provider = ProviderClient::new(api.clone(), "/databases");
-    let create =
-        async || api.post_json::<_, Provisioned>("/databases", &Value::Null).await.unwrap();
-    let (shop, copy, broken) = (create().await, create().await, create().await);
+    let server = Server::start().await;
+    let provider = &server.provider;
+    let (shop, copy, broken) =
+        (server.create().await, server.create().await, server.create().await);
     let run =
         async |on: &Provisioned, sql: &str| query(&on.env["DATABASE_URL"], sql).await.unwrap();
-    let dump = async |of: &Provisioned| {
-        let parts: Vec<_> =
-            provider.dump(of).await.unwrap().into_data().try_collect().await.unwrap();
-        parts.concat()
-    };
+    let dump = async |of: &Provisioned| server.dump(of).await;
     let restore = async |bytes: &[u8]| {
         let transfer = provider.restore(&copy, |request| request.body(bytes.to_vec())).await?;
         transfer.finish(|_| {}).await
@@ -39,7 +29,7 @@ async fn a_restore_replaces_all_data_or_nothing() {
     run(&copy, "CREATE TABLE old AS SELECT 7").await;
     run(&copy, &format!("ALTER DATABASE \"{}\" SET work_mem = '7MB'", copy.env["PGDATABASE"]))
         .await;
-    let (good, crowded) = (dump(&shop).await, create().await);
+    let (good, crowded) = (dump(&shop).await, server.create().await);
     let disk_full = "CREATE FUNCTION f() RETURNS int LANGUAGE sql AS 'SELECT 1'; CREATE MATERIALIZED VIEW v AS SELECT f(); \
                      CREATE OR REPLACE FUNCTION f() RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'";
     run(&crowded, disk_full).await;
@@ -71,18 +61,18 @@ async fn a_restore_replaces_all_data_or_nothing() {
     assert_eq!(run(&shop, "SELECT sum(n) FROM orders").await, ["3"]);
     drop(open);
 
-    let (emptied, other) = (create().await, create().await);
-    let connections = conformance::check(&App, &provider, (&emptied, &other)).await;
+    let (emptied, other) = (server.create().await, server.create().await);
+    let connections = conformance::check(&App, provider, (&emptied, &other)).await;
     assert!(connections.limit.is_some() && !connections.is_limit_shared, "{connections:?}");
     let foreign =
         other.env["DATABASE_URL"].replace(&other.env["PGDATABASE"], &emptied.env["PGDATABASE"]);
     assert!(query(&foreign, "SELECT 1").await.is_err(), "a reset opened the database to others");
 
     let leftovers = "SELECT datname FROM pg_database WHERE datname ~ '^(staged|replaced)_'";
-    assert_eq!(query(&superuser(port), leftovers).await.unwrap(), [""; 0]);
+    assert_eq!(query(&superuser(server.port), leftovers).await.unwrap(), [""; 0]);
     let usage = provider.usage(&shop).await.unwrap();
     assert!(usage.engine == "PostgreSQL" && usage.version.contains('.'), "{usage:?}");
-    tasks.shutdown(TIMEOUT).await;
+    server.stop().await;
 }
 
 struct App;

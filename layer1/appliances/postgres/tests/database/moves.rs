@@ -1,22 +1,16 @@
 //! The steps of a move: the lock, and a comparison that accepts an exact copy and no other.
 
-use appliance_api::provider::{MoveStep, ProviderClient, Provisioned};
-use kit_tasks::Tasks;
-use serde_json::Value;
+use appliance_api::provider::{MoveStep, Provisioned};
 
 use crate::awkward::psql;
-use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{TIMEOUT, free_port, query};
+use crate::server::Server;
+use crate::support::{TIMEOUT, query};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_locked_database_is_copied_and_compared() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
-    until_running(&start(volume.path(), port, &tasks).await).await;
-    let api = provisioner(port, &tasks).await;
-    let provider = ProviderClient::new(api.clone(), "/databases");
-    let create =
-        async || api.post_json::<_, Provisioned>("/databases", &Value::Null).await.unwrap();
-    let (shop, copy) = (create().await, create().await);
+    let server = Server::start().await;
+    let provider = &server.provider;
+    let (shop, copy) = (server.create().await, server.create().await);
     let run = async |on: &Provisioned, sql: &str| query(&on.env["DATABASE_URL"], sql).await;
     let step =
         async |on: &Provisioned, step: MoveStep| provider.move_step(on, &step).await.unwrap();
@@ -25,10 +19,6 @@ async fn a_locked_database_is_copied_and_compared() {
                    ALTER ROLE CURRENT_USER SET search_path = public, \"a, b\"";
     run(&shop, changes).await.unwrap();
 
-    let grant = format!("CONNECT ON DATABASE \"{}\"", shop.env["PGDATABASE"]);
-    run(&shop, &format!("GRANT {grant} TO \"{}\"", copy.env["PGUSER"])).await.unwrap();
-    assert_eq!(step(&shop, MoveStep::Inspect).await.obstacles.len(), 1);
-    run(&shop, &format!("REVOKE {grant} FROM \"{}\"", copy.env["PGUSER"])).await.unwrap();
     let mut inventory = step(&shop, MoveStep::Inspect).await;
     assert_eq!(inventory.obstacles, [""; 0]);
     assert_eq!(step(&copy, MoveStep::Check(inventory.clone())).await.obstacles, [""; 0]);
@@ -65,5 +55,5 @@ async fn a_locked_database_is_copied_and_compared() {
 
     step(&shop, MoveStep::Unlock).await;
     run(&shop, "INSERT INTO audit VALUES ('open again')").await.unwrap();
-    tasks.shutdown(TIMEOUT).await;
+    server.stop().await;
 }

@@ -3,16 +3,14 @@
 use std::io::Write as _;
 use std::process::Stdio;
 
-use appliance_api::provider::{ProviderClient, Provisioned};
+use appliance_api::provider::Provisioned;
 use futures_util::TryStreamExt as _;
-use kit_tasks::Tasks;
-use serde_json::Value;
-use tempfile::TempDir;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-use crate::single_server::{known_volume, provisioner, start, until_running};
-use crate::support::{TIMEOUT, free_port, query, superuser};
+use crate::server::Mode::{Clean, Merge, Replace};
+use crate::server::{Server, run};
+use crate::support::{TIMEOUT, query, superuser};
 
 const FILL: &str = "CREATE EXTENSION citext; CREATE SCHEMA audit; CREATE TYPE kind AS ENUM ('a', 'b'); \
     CREATE TABLE users (id serial PRIMARY KEY, mail citext UNIQUE, kind kind); \
@@ -23,64 +21,6 @@ const FILL: &str = "CREATE EXTENSION citext; CREATE SCHEMA audit; CREATE TYPE ki
 const QUERY: &str = "SELECT concat_ws('|', greet(), kind, what, encode(lo_get(77), 'escape')) \
     FROM users JOIN audit.log ON who = id WHERE mail = 'ada@X.test'";
 const EXPECTED: &str = "GRANT;|b|two\nlines; \\. Köln|large";
-
-#[derive(Clone, Copy, Debug)]
-enum Mode {
-    Merge,
-    Clean,
-    Replace,
-}
-use Mode::{Clean, Merge, Replace};
-
-struct Server {
-    port: u16,
-    api: kit_http::Client,
-    provider: ProviderClient,
-    tasks: Tasks,
-    _volume: TempDir,
-}
-
-impl Server {
-    async fn start() -> Self {
-        let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
-        until_running(&start(volume.path(), port, &tasks).await).await;
-        let api = provisioner(port, &tasks).await;
-        let provider = ProviderClient::new(api.clone(), "/databases");
-        Self { port, api, provider, tasks, _volume: volume }
-    }
-
-    /// The helpers connect faster than the server notices that the last connection has closed.
-    async fn create(&self) -> Provisioned {
-        let created = self.api.post_json::<_, Provisioned>("/databases", &Value::Null).await;
-        let created = created.unwrap();
-        self.alter_role(&created, "CONNECTION LIMIT 50").await;
-        created
-    }
-
-    async fn alter_role(&self, of: &Provisioned, change: &str) {
-        let sql = format!("ALTER ROLE \"{}\" {change}", of.env["PGUSER"]);
-        query(&superuser(self.port), &sql).await.unwrap();
-    }
-
-    /// Returns the warnings, one on each line, or the error.
-    async fn restore(&self, into: &Provisioned, dump: &[u8], mode: Mode) -> Result<String, String> {
-        let body = |request: kit_http::Request| request.body(dump.to_vec());
-        let transfer = match mode {
-            Merge | Clean => self.provider.load(into, matches!(mode, Clean), body).await,
-            Replace => self.provider.restore(into, body).await,
-        };
-        let warnings = async { transfer?.finish(|_| {}).await }.await;
-        warnings.map(|warnings| warnings.join("\n")).map_err(|error| error.to_string())
-    }
-
-    async fn stop(self) {
-        self.tasks.shutdown(TIMEOUT).await;
-    }
-}
-
-async fn run(on: &Provisioned, sql: &str) -> String {
-    query(&on.env["DATABASE_URL"], sql).await.unwrap().join("\n")
-}
 
 /// The output of one of PostgreSQL's own programs.
 async fn tool(program: &str, on: &Provisioned, args: &[&str], input: &[u8]) -> Vec<u8> {
