@@ -14,6 +14,9 @@ const INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) const READER_TIMEOUT: Duration = Duration::from_secs(600);
 /// How long an upload may take before it counts as interrupted.
 pub(crate) const UPLOAD_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// By default, PostgreSQL skips the indexes if under 2 % of the pages have dead rows. Their line pointers then remain, and
+/// no later `VACUUM` truncates the table below them.
+pub(crate) const VACUUM: &str = "VACUUM (INDEX_CLEANUP ON) file_chunks";
 
 /// Starts the periodic sweep.
 pub(crate) fn start(store: Store, tasks: &Tasks) {
@@ -46,7 +49,7 @@ async fn once(store: &Store, readers: Duration, uploads: Duration) -> Result<(),
     client.execute(query, &[&uploads.as_secs_f64()]).await.map_err(PgError::from)?;
     if crate::reserve::size_if_reached(&client).await?.is_some() {
         // The server would wait until a fifth of all chunks is deleted.
-        client.batch_execute("VACUUM file_chunks").await.map_err(PgError::from)?;
+        client.batch_execute(VACUUM).await.map_err(PgError::from)?;
     }
     store.contents.remove_orphans(&client, uploads).await
 }

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::ownership::MARKER;
 use super::{Buckets, Directory, part_name};
 use crate::contents::ContentsError;
-use crate::sweep::{READER_TIMEOUT, UPLOAD_TIMEOUT};
+use crate::sweep::{READER_TIMEOUT, UPLOAD_TIMEOUT, VACUUM};
 
 const IS_UNUSED: &str = "NOT EXISTS (SELECT 1 FROM files \
      WHERE files.object_id = objects.object_id AND deleted_at IS NULL)";
@@ -72,7 +72,7 @@ pub(super) async fn shrink_database(client: &Client) -> Result<(), PgError> {
          > $1::bigint + 2 * (SELECT coalesce(sum(octet_length(data)), 0) FROM file_chunks) \
          FROM pg_class WHERE oid = 'file_chunks'::regclass";
     if client.query_one(query, &[&SLACK]).await?.get(0) {
-        client.batch_execute("VACUUM file_chunks").await?;
+        client.batch_execute(VACUUM).await?;
     }
     Ok(())
 }

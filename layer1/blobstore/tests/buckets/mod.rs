@@ -29,6 +29,7 @@ async fn files_are_stored_in_buckets() {
         tokio::join!(
             Box::pin(the_exchanges_are_the_same(&s3)),
             Box::pin(moves::readers_survive_moves(&s3)),
+            Box::pin(moves::a_few_dead_rows_keep_no_space(&s3)),
             Box::pin(moves::interrupted_moves_lose_nothing(&s3)),
             Box::pin(settings::bad_settings_change_nothing(&s3)),
             Box::pin(settings::a_bad_bucket_serves_no_wrong_file(&s3)),

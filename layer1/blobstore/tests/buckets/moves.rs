@@ -1,6 +1,7 @@
 //! Moves between the database and buckets, with readers and interruptions.
 
 use blobstore::Backend;
+use controller_api::BlobStorageUpdate;
 use kit_http::Request;
 use kit_storage::test_server::S3Server;
 
@@ -33,12 +34,7 @@ pub(super) async fn readers_survive_moves(s3: &S3Server) {
     assert!(reader.bytes().await.unwrap() == *large, "the reader of moved chunks");
     let part = other.send(get("/large", &[("range", "bytes=4194300-8388611")])).await;
     assert!(part.bytes().await.unwrap() == large.slice(4_194_300..=8_388_611));
-    until("the database has returned the space", async || {
-        store.configure(&bucket(s3, "first")).await.unwrap();
-        // Up to 8 MB are left to autovacuum, such as rows that a snapshot could still see at the first `VACUUM`.
-        store.storage().await.database_bytes < 10 << 20
-    })
-    .await;
+    move_until_space_is_returned(&store, &bucket(s3, "first")).await;
 
     // To another bucket, where the reader outlasts the old objects, and then back.
     let (first, reader) = (store.directory().await, other.send(Request::get("/large")).await);
@@ -68,6 +64,24 @@ pub(super) async fn readers_survive_moves(s3: &S3Server) {
     }
     store.tasks.stop();
     other.tasks.stop();
+}
+
+/// An earlier `VACUUM` has left a few rows at the end of the table, as it also does on a page that a checkpoint is writing.
+pub(super) async fn a_few_dead_rows_keep_no_space(s3: &S3Server) {
+    let store = Store::start(Backend::Postgres, "").await;
+    store.upload("/large", &contents(12 << 20)).await;
+    store.sql("DELETE FROM file_chunks; DELETE FROM files").await;
+    store.upload("/last", &contents(16 << 10)).await;
+    store.sql("VACUUM file_chunks").await;
+    assert!(store.storage().await.database_bytes > 12 << 20);
+    move_until_space_is_returned(&store, &bucket(s3, "last")).await;
+    store.tasks.stop();
+}
+
+async fn move_until_space_is_returned(store: &Store, target: &BlobStorageUpdate) {
+    // Up to 8 MB are left to autovacuum, such as rows that a snapshot could still see at the first `VACUUM`.
+    let is_returned = async || store.move_to(target).await.database_bytes < 10 << 20;
+    until("the database has returned the space", is_returned).await;
 }
 
 /// Ends the connection of a move after the contents were copied, as the death of the process would.
