@@ -31,6 +31,11 @@ const HAS_SETTINGS: &str = "EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, p
 /// The objects that can have default privileges.
 const OBJECTS: &str = "SELECT ARRAY(SELECT oid FROM pg_catalog.pg_class UNION ALL SELECT oid FROM pg_catalog.pg_proc \
      UNION ALL SELECT oid FROM pg_catalog.pg_type UNION ALL SELECT oid FROM pg_catalog.pg_namespace)";
+/// Whether the role `$1` is denied a table or view of the user.
+const HIDES_TABLES: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relkind IN ('r', 'p', 'v', 'm') \
+     AND relpersistence <> 't' AND pg_catalog.pg_get_userbyid(relowner) = current_user \
+     AND NOT (pg_catalog.has_table_privilege($1::name, oid, 'SELECT') \
+     AND pg_catalog.has_schema_privilege($1::name, relnamespace, 'USAGE')))";
 const REVOKE_INHERITED: &str = include_str!("inherited.sql");
 /// While a restore waits for a lock, the app's queries wait behind it.
 const SETUP: &str = "SET synchronous_commit = on; SET lock_timeout = '2min'";
@@ -125,6 +130,7 @@ impl Upload {
         self.execute(SETUP).await?;
         self.has_settings = self.is_true(HAS_SETTINGS).await?;
         let had_objects = self.is_true(HAS_OBJECTS).await?;
+        let hid_tables = self.hides_tables_from_reader().await?;
         if self.session.in_transaction {
             self.execute("BEGIN").await?;
         }
@@ -143,12 +149,19 @@ impl Upload {
             return Err(ApiError::validation_plain("the dump is truncated"));
         }
         if self.session.in_transaction {
-            self.commit(had_objects).await?;
+            self.commit(had_objects, hid_tables).await?;
         }
         Ok(self.session.report.warnings)
     }
 
-    async fn commit(&mut self, had_objects: bool) -> Result<()> {
+    async fn hides_tables_from_reader(&mut self) -> Result<bool> {
+        let Some(reader) = &self.roles.reader else { return Ok(false) };
+        let row = self.session.client.query_one(HIDES_TABLES, &[reader]).await;
+        row.and_then(|row| row.try_get(0))
+            .map_err(|error| failure("cannot list the privileges", &error))
+    }
+
+    async fn commit(&mut self, had_objects: bool, hid_tables: bool) -> Result<()> {
         // This also fails in an aborted transaction, whose COMMIT would pass for a success.
         let has_data =
             format!("pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND {HAS_OBJECTS}");
@@ -157,6 +170,11 @@ impl Upload {
         }
         if self.roles.reader.as_ref().is_some_and(|reader| !self.reset_roles.contains(reader)) {
             self.execute(logins::CLOSE_FUNCTIONS).await?;
+            if hid_tables {
+                self.session.report.note(
+                    "the dump has no privileges for the read-only login: repeat your REVOKE statements for the restored tables",
+                );
+            }
         }
         // A constraint that fails here is the dump's fault. After any other failure, the outcome is unknown.
         self.execute("SET CONSTRAINTS ALL IMMEDIATE").await?;

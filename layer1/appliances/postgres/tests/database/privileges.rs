@@ -106,12 +106,14 @@ async fn restores_forks_and_rotations_do_not_widen_access() {
     let without_reader = server.dump(&fork).await;
     let reader = server.login(&fork, LoginRequest::AddReadOnly).await.unwrap();
     for mode in [Replace, Clean] {
-        server.restore(&fork, &without_reader, mode).await.unwrap();
+        assert_eq!(server.restore(&fork, &without_reader, mode).await.unwrap(), "");
         query(&reader, "TABLE private.cards").await.unwrap();
         query(&reader, "SELECT private.open()").await.unwrap_err();
     }
     assert_eq!(server.restore(&fork, &dump, Replace).await.unwrap(), "");
     assert_eq!(changes(&fork, &expected).await, [""; 0]);
+    let warning = server.restore(&fork, &without_reader, Clean).await.unwrap();
+    assert!(warning.contains("repeat your REVOKE"), "{warning}");
 
     let shop = server.provider.rotate(&shop).await.unwrap();
     let rotated = privileges(&shop).await;
