@@ -1,6 +1,6 @@
 //! The routes of the provider API, and the expiry of removed resources.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ struct Server<P> {
     tasks: Tasks,
     /// The ids of the resources that a request is changing.
     busy: Arc<Mutex<BTreeSet<String>>>,
+    /// The latest fencing token of each resource that was moved. A restart invalidates them all.
+    fences: Mutex<BTreeMap<String, String>>,
 }
 
 type Shared<P> = State<Arc<Server<P>>>;
@@ -53,7 +55,13 @@ pub async fn start<P: Provider>(
 ) -> std::io::Result<Running> {
     let listener = TcpListener::bind(config.listen).await?;
     let (tasks, version) = (tasks.child("provider"), config.version.clone());
-    let server = Arc::new(Server { provider, config, tasks: tasks.clone(), busy: Arc::default() });
+    let server = Arc::new(Server {
+        provider,
+        config,
+        tasks: tasks.clone(),
+        busy: Arc::default(),
+        fences: Mutex::default(),
+    });
     tasks.spawn_until_stop("maintenance", server.clone().maintain());
     let checked = server.clone();
     let health = move || {
@@ -81,6 +89,7 @@ pub async fn start<P: Provider>(
         .route("/load", post(load::<P, false>))
         .route("/load/clean", post(load::<P, true>))
         .route("/copy", post(copy::<P>))
+        .route("/fence", post(set_fence::<P>))
         .route("/move", post(move_step::<P>))
         .route("/reset", post(reset::<P>));
     let router = Router::new()
@@ -104,7 +113,13 @@ impl Drop for Claim {
 }
 
 impl<P: Provider> Server<P> {
-    fn claim(&self, id: &str) -> Result<Claim> {
+    fn claim(&self, id: &str, fence: Option<String>) -> Result<Claim> {
+        let fences = self.fences.lock();
+        if fence.is_some_and(|fence| fences.get(id) != Some(&fence)) {
+            return Err(ApiError::service_unavailable(
+                "the provider was restarted, or another worker has taken over the move",
+            ));
+        }
         if !self.busy.lock().insert(id.to_owned()) {
             return Err(ApiError::conflict(
                 "another restore or change of this resource is running: try again when it has finished",
@@ -117,12 +132,13 @@ impl<P: Provider> Server<P> {
     async fn change<T: Send + 'static, F>(
         self: &Arc<Self>,
         id: &str,
+        fence: Option<String>,
         work: impl FnOnce(Arc<Self>) -> F,
     ) -> Result<T>
     where
         F: Future<Output = Result<T>> + Send + 'static,
     {
-        let claim = self.claim(id)?;
+        let claim = self.claim(id, fence)?;
         detached(&self.tasks, Some(claim), work(self.clone())).await
     }
 
@@ -142,7 +158,7 @@ impl<P: Provider> Server<P> {
 
     async fn undo_removal(self: Arc<Self>, id: String) -> Result<Provisioned> {
         let claimed = id.clone();
-        let undone = self.change(&claimed, |server| async move {
+        let undone = self.change(&claimed, None, |server| async move {
             if !server.is_removed(&id).await? {
                 let text = "there is no removed database with this id: it was already restored or destroyed";
                 return Err(ApiError::validation("restore", text));
@@ -169,7 +185,7 @@ impl<P: Provider> Server<P> {
             if destroyed_at.is_none_or(|at| at.0 > chrono::Utc::now()) {
                 continue;
             }
-            let _claim = self.claim(&id)?;
+            let _claim = self.claim(&id, None)?;
             // Its removal may have been undone since it was listed.
             if self.is_removed(&id).await? {
                 tracing::info!(%id, "destroying a removed resource after its retention period");
@@ -202,6 +218,8 @@ struct Selection {
     /// Destroys the data at once.
     #[serde(default)]
     now: bool,
+    /// The fencing token of the worker that moves the resource.
+    fence: Option<String>,
 }
 
 /// The resource that a request is about.
@@ -251,30 +269,30 @@ async fn create<P: Provider>(
     let servers = servers.max(1);
     let creation = Creation { database, platform, servers, limits_of, team, memory, locale };
     server
-        .change(&id, |server| async move { server.provider.create(&creation).await })
+        .change(&id, None, |server| async move { server.provider.create(&creation).await })
         .await
         .map(Json)
 }
 
 async fn recreate<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { fence, .. }): Query<Selection>,
     Json(RecreateRequest { resource, servers }): Json<RecreateRequest>,
 ) -> Result<()> {
     let id = resource.id.clone();
     server
-        .change(
-            &id,
-            |server| async move { server.provider.recreate(&resource, servers.max(1)).await },
-        )
+        .change(&id, fence, |server| async move {
+            server.provider.recreate(&resource, servers.max(1)).await
+        })
         .await
 }
 
 async fn delete<P: Provider>(
     State(server): Shared<P>,
-    Query(Selection { id, now }): Query<Selection>,
+    Query(Selection { id, now, fence }): Query<Selection>,
 ) -> Result<()> {
     let claimed = id.clone();
-    let deleted = server.change(&claimed, |server| async move {
+    let deleted = server.change(&claimed, fence, |server| async move {
         if now || server.config.keep_removed.is_zero() {
             server.provider.destroy(&id).await
         } else {
@@ -328,6 +346,7 @@ async fn slow_queries<P: Provider>(
 
 async fn login<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { fence, .. }): Query<Selection>,
     Target(resource): Target,
     Json(request): Json<LoginRequest>,
 ) -> Result<Json<Option<DatabaseLogin>>> {
@@ -336,7 +355,7 @@ async fn login<P: Provider>(
     }
     let id = resource.id.clone();
     server
-        .change(&id, |server| async move { server.provider.login(&resource, request).await })
+        .change(&id, fence, |server| async move { server.provider.login(&resource, request).await })
         .await
         .map(Json)
 }
@@ -347,10 +366,9 @@ async fn rotate<P: Provider>(
 ) -> Result<Json<Provisioned>> {
     let id = resource.id.clone();
     server
-        .change(
-            &id,
-            |server| async move { server.provider.rotate(&resource, Secret::random()).await },
-        )
+        .change(&id, None, |server| async move {
+            server.provider.rotate(&resource, Secret::random()).await
+        })
         .await
         .map(Json)
 }
@@ -368,11 +386,12 @@ async fn dump<P: Provider>(State(server): Shared<P>, Target(resource): Target) -
 
 async fn restore<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { fence, .. }): Query<Selection>,
     Target(resource): Target,
     body: Body,
 ) -> Result<Response> {
     let spool = Spool::receive(&server.config.spool, body).await?;
-    let claim = server.claim(&resource.id)?;
+    let claim = server.claim(&resource.id, fence)?;
     Ok(respond(&server.tasks.clone(), |_, progress| async move {
         let _claim = claim;
         progress.set("checking the dump");
@@ -389,7 +408,7 @@ async fn load<P: Provider, const CLEAN: bool>(
     body: Body,
 ) -> Result<Response> {
     let spool = Spool::receive(&server.config.spool, body).await?;
-    let claim = server.claim(&resource.id)?;
+    let claim = server.claim(&resource.id, None)?;
     Ok(respond(&server.tasks.clone(), |frames, progress| async move {
         let _claim = claim;
         progress.set("checking the dump");
@@ -409,7 +428,7 @@ async fn copy<P: Provider>(
     Target(resource): Target,
     Json(from): Json<Provisioned>,
 ) -> Result<Response> {
-    let claim = server.claim(&resource.id)?;
+    let claim = server.claim(&resource.id, None)?;
     Ok(respond(&server.tasks.clone(), |_, progress| async move {
         let _claim = claim;
         progress.set("dumping");
@@ -423,12 +442,22 @@ async fn copy<P: Provider>(
     }))
 }
 
+async fn set_fence<P: Provider>(
+    State(server): Shared<P>,
+    Query(Selection { id, fence, .. }): Query<Selection>,
+) -> Result<()> {
+    let fence = fence.ok_or_else(|| ApiError::validation("fence", "is required"))?;
+    server.fences.lock().insert(id, fence);
+    Ok(())
+}
+
 async fn move_step<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { fence, .. }): Query<Selection>,
     Target(resource): Target,
     Json(step): Json<MoveStep>,
 ) -> Result<Response> {
-    let claim = if step.is_read_only() { None } else { Some(server.claim(&resource.id)?) };
+    let claim = if step.is_read_only() { None } else { Some(server.claim(&resource.id, fence)?) };
     Ok(respond(&server.tasks.clone(), |frames, _| async move {
         let inventory = tokio::select! {
             done = server.provider.move_step(&resource, &step) => done?,
@@ -444,7 +473,7 @@ async fn reset<P: Provider>(
     State(server): Shared<P>,
     Target(resource): Target,
 ) -> Result<Response> {
-    let claim = server.claim(&resource.id)?;
+    let claim = server.claim(&resource.id, None)?;
     Ok(respond(&server.tasks.clone(), |_, progress| async move {
         let _claim = claim;
         progress.set("deleting the data");

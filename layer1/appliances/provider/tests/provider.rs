@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use appliance_api::Timestamp;
-use appliance_api::provider::{IDEMPOTENCY_KEY, ProviderClient};
+use appliance_api::provider::{
+    IDEMPOTENCY_KEY, LoginRequest, MoveStep, ProviderClient, RecreateRequest,
+};
 use appliance_provider::{
     ApiError, Config, Creation, Description, Output, Progress, Provider, Provisioned,
     RemovedResource, ResourceUsage, Result, Secret, tool,
@@ -256,4 +258,33 @@ async fn a_restore_excludes_other_changes_and_finishes_without_its_client() {
     assert!(fixture.client.reset(&shop).await.unwrap_err().is_conflict());
     fixture.engine.resume.notify_one();
     until(|| fixture.engine.contents(&shop.id).unwrap() == "slow").await;
+}
+
+#[tokio::test]
+async fn only_the_latest_fencing_token_changes_a_resource() {
+    let first = Fixture::start(Memory::default()).await;
+    let restarted = Fixture::start(first.engine.clone()).await;
+    let resource = first.create("a").await;
+    let client = |at: &Fixture, token: &str| {
+        ProviderClient::new(at.http.clone(), &format!("/databases?fence={token}"))
+    };
+    let destroy = |token: &str| format!("/databases?id={}&now=true&fence={token}", resource.id);
+    for token in ["old", "new"] {
+        client(&first, token).fence(&resource.id).await.unwrap();
+    }
+    for (at, token) in [(&first, "old"), (&restarted, "new")] {
+        let stale = client(at, token);
+        for result in [
+            stale.recreate(&RecreateRequest { resource: resource.clone(), servers: 1 }).await,
+            stale.login(&resource, LoginRequest::AddReadOnly).await.map(drop),
+            stale.restore(&resource, |it| it.body(b"old rows".to_vec())).await.map(drop),
+            stale.move_step(&resource, &MoveStep::Lock).await.map(drop),
+            stale.move_step(&resource, &MoveStep::Unlock).await.map(drop),
+            at.http.delete(&destroy(token)).await,
+        ] {
+            assert!(result.unwrap_err().to_string().contains("another worker"));
+        }
+    }
+    first.restore(&resource, b"without a token").await.unwrap();
+    first.http.delete(&destroy("new")).await.unwrap();
 }

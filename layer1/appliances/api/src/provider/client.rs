@@ -149,6 +149,13 @@ impl ProviderClient {
         Transfer::start(&self.http, self.request(Method::POST, "reset", resource)?).await
     }
 
+    /// Registers the fencing token `fence` in the query of this client's URL. The provider then refuses changes of the
+    /// resource that carry another one.
+    pub async fn fence(&self, id: &str) -> Result<(), ClientError> {
+        let request = Request::new(Method::POST, &self.url("fence", Some(id)));
+        self.http.call::<Ignored>(request).await.map(drop)
+    }
+
     pub async fn move_step(
         &self,
         resource: &Provisioned,

@@ -3,6 +3,8 @@
 //! At most one copy accepts the app's writes. The target has a password that only the operation knows, until the
 //! resource's record names it. The source is locked before it is dumped, and unlocked only by `undo`, which cannot follow
 //! the switch. An interrupted copy starts again with an empty target, and its end is the same commit as the switch.
+//!
+//! A worker that has lost its claim may still send requests, so a stage calls `fence` before it changes a copy.
 
 use appliance_api::provider::{Inventory, LoginRequest, MoveStep, RecreateRequest};
 use controller_api::{
@@ -36,7 +38,7 @@ const MAX_CAUSES: usize = 10;
 
 /// One of the two copies.
 struct Side {
-    /// Its URL is that of the copy's server.
+    /// Its URL is that of the copy's server, with a new fencing token.
     provider: Provider,
     endpoint: Endpoint,
 }
@@ -166,8 +168,22 @@ impl Run<'_> {
         if let Some(server) = server {
             provider.url = server_provider_url(server);
         }
+        // Only the instance that has registered a token accepts it.
+        if provider.url.contains("-api.discoverd") {
+            provider.url = provider.url.replacen("://", "://leader.", 1);
+        }
+        let separator = if provider.url.contains('?') { '&' } else { '?' };
+        provider.url += &format!("{separator}fence={:032x}", rand::random::<u128>());
         let client = provisioning::client(self.worker, &provider).await?;
         Ok(Side { provider, endpoint: Endpoint { client, resource: resource.provisioned() } })
+    }
+
+    /// Makes the provider refuse the changes of all earlier workers, and saves the progress. Because that checks the
+    /// claim, a worker uses only a token that was registered before its successor's.
+    async fn fence(&mut self, side: &Side, failure: fn(CallError) -> Failure) -> Step<()> {
+        let fenced = side.endpoint.client.fence(&side.endpoint.resource.id).await;
+        fenced.map_err(|error| failure(side.error(&error)))?;
+        Ok(self.save(Next::Continue).await.map(drop)?)
     }
 
     async fn current(&self) -> Result<Resource> {
@@ -261,8 +277,7 @@ impl Run<'_> {
         staged.env.insert(engine.password_variable.to_owned(), plan.password.clone());
         let target = self.side(plan.target.as_deref(), &staged).await?;
 
-        // This fails if another worker has taken over, whose copy must not be destroyed.
-        self.save(Next::Continue).await?;
+        self.fence(&target, after_call).await?;
         target.remove(self, Data::Destroy).await.map_err(after_call)?;
         let empty = RecreateRequest { resource: staged.provisioned(), servers: 1 };
         let created = target.endpoint.client.recreate(&empty).await;
@@ -271,7 +286,7 @@ impl Run<'_> {
         plan.locked_at.get_or_insert(Timestamp(chrono::Utc::now()));
         self.operation.progress.moving = Some(plan);
         self.note("Locking the apps out and copying the data...");
-        self.save(Next::Continue).await?;
+        self.fence(&source, after_call).await?;
         source.step(MoveStep::Lock).await.map_err(after_call)?;
         let inventory = source.step(MoveStep::Inspect).await.map_err(after_call)?;
         refuse_any("cannot move the database", &inventory.obstacles)?;
@@ -330,6 +345,7 @@ impl Run<'_> {
         let target = self.side(plan.target.as_deref(), &resource).await?;
         let published = servers::publish(self.worker, &resource).await;
         published.map_err(|it| Failure::Temporary(it.message().to_owned(), PERSISTENT_RETRIES))?;
+        self.fence(&target, persistent).await?;
         target.step(MoveStep::Unlock).await.map_err(persistent)?;
         let pause = plan.locked_at.map(|at| chrono::Utc::now() - at.0).unwrap_or_default();
         let seconds = pause.to_std().unwrap_or_default().as_secs_f64();
@@ -387,7 +403,7 @@ impl Run<'_> {
     async fn retire_source(&mut self) -> Step {
         let (plan, resource) = (self.plan()?, self.current().await?);
         let source = self.side(plan.source.as_deref(), &resource).await?;
-        self.save(Next::Continue).await?;
+        self.fence(&source, persistent).await?;
         source.remove(self, Data::Keep).await.map_err(persistent)?;
         self.note("The old copy stays locked, and is deleted like a removed database.");
         Ok(self.save(Next::Finish).await?)
@@ -398,6 +414,7 @@ impl Run<'_> {
         let resource = resource.ok_or(Error::NotFound)?;
         if plan.locked_at.take().is_some() {
             let source = self.side(plan.source.as_deref(), &resource).await?;
+            self.fence(&source, persistent).await?;
             source.step(MoveStep::Unlock).await.map_err(persistent)?;
             self.operation.progress.moving = Some(plan);
             self.warn("The database was not moved, and is available again.");
@@ -409,7 +426,7 @@ impl Run<'_> {
             return Ok(self.commit(change, Next::Stage(Stage::Undo)).await?);
         }
         let target = self.side(plan.target.as_deref(), &resource).await?;
-        self.save(Next::Continue).await?;
+        self.fence(&target, after_call).await?;
         target.remove(self, Data::Destroy).await.map_err(after_call)?;
         Ok(self.save(Next::Finish).await?)
     }

@@ -3,7 +3,7 @@
 use controller_api::OperationKind::{Move, Rotate};
 use controller_api::OperationStatus::{Complete, Failed};
 use controller_api::{OperationRequest, Resource, resource_alias};
-use fixture::{Call, FakeProvider, TestCluster};
+use fixture::{Call, FakeProvider, TestCluster, Worker, eventually};
 use kit_http::ApiError;
 use serde_json::json;
 
@@ -235,6 +235,40 @@ async fn a_worker_is_killed_around_each_call() {
         assert_eq!(done.status, Complete, "{call:?}: {done:?}");
         assert_moved(&world, source, &target).await;
     }
+}
+
+#[tokio::test]
+async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let (_, target) = cluster.team_server("default", "17").await;
+    cluster.kill_worker().await;
+    // It never renews its claim, and so does not notice the loss.
+    let mut config = fixture::worker::config(&cluster);
+    config.discoverd = Some(cluster.discoverd.client());
+    config.collection = config.unreleased;
+    config.lease = std::time::Duration::from_secs(3600);
+    let _stale = Worker::start(config).await;
+    let dumping = world.provider().pause_after(Call::Dump);
+    let started = world.start(&world.owner, &world.request(Move)).await;
+    dumping.reached().await;
+    cluster.start_worker().await;
+    let done = world.follow(started).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    target.set_data(&world.resource.external_id, b"newer rows");
+
+    // The last thing that it does is to record an error for the task, which no longer exists.
+    let trigger = "CREATE TABLE failures (); CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ \
+        BEGIN INSERT INTO failures DEFAULT VALUES; RETURN NULL; END $$; \
+        CREATE TRIGGER note AFTER UPDATE OF last_error ON worker_jobs EXECUTE FUNCTION note()";
+    cluster.sql(trigger).await;
+    drop(dumping);
+    let db = cluster.database.pool().client().await.unwrap();
+    eventually("the worker gives up", async || {
+        !db.query("TABLE failures", &[]).await.unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(data(&world, &target).unwrap(), b"newer rows");
 }
 
 /// A step reads everything from the database, so this also covers a kill before each call.
