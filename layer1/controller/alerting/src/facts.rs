@@ -23,6 +23,8 @@ pub struct Facts {
     /// What keeps failing in each of the platform's components, by name; `None` if that is unknown.
     pub components: Option<Vec<(String, Option<Vec<String>>)>>,
     pub backups: Option<Backups>,
+    /// The names of the teams' servers whose continuous backup or last drill has an error.
+    pub failing_server_backups: Vec<String>,
     pub bad_runs: Option<Vec<BadRun>>,
 }
 

@@ -109,8 +109,14 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
             readings.add(Kind::BackupMissing, None, subject, missing);
         }
         readings.add(Kind::BackupFailed, None, "drill", backup_drill(backups));
+        if backups.continuous != ContinuousBackup::Unavailable {
+            readings.known.insert(Kind::BackupFailed);
+        }
     }
     for server in &facts.team_servers {
+        if facts.failing_server_backups.contains(&server.name) {
+            readings.add(Kind::BackupFailed, Some(server), &server.name, server_backup(server));
+        }
         readings.address_to_team(server);
     }
     readings
@@ -371,6 +377,12 @@ fn continuous_backup(backup: &ContinuousBackup) -> [Reading; 2] {
             [Unknown, bad("is not running", "the backup service does not respond")]
         }
     }
+}
+
+/// The error is only in the cluster's alert, because it may name the storage.
+fn server_backup(server: &App) -> Reading {
+    let summary = format!("the continuous backup of {} is failing", server.name);
+    Bad(problem(&summary, "point-in-time restores may fail: contact a cluster admin", ""))
 }
 
 /// Each text becomes one line of limited length.

@@ -33,6 +33,7 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
         facts.deployments = known(alert_facts::failed_deployments(&db).await);
         facts.pushes = known(crate::store::forge_pushes::unbuilt(&db, None).await);
         facts.certificates = known(alert_facts::certificates(&db).await);
+        facts.backups = known(alert_facts::backups(&db).await).flatten();
         facts.bad_runs = known(crate::store::schedules::alert_facts(&db).await);
     }
     let mut apps = BTreeMap::new();
@@ -47,7 +48,6 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
     facts.team_servers =
         servers.filter_map(|app| Some(App { id: app.id?.to_string(), name: app.name })).collect();
     let services = if is_cluster {
-        facts.backups = known(alert_facts::backups(&db).await).flatten();
         known(alert_facts::database_services(&db).await)
     } else {
         let watched =
@@ -70,8 +70,9 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
     if let Some((traffic, is_partial)) = traffic {
         (facts.traffic, facts.is_traffic_partial) = (Some(traffic), is_partial);
     }
-    if let (Some(backups), Some(errors)) = (&mut facts.backups, continuous) {
+    if let (Some(backups), Some((errors, servers))) = (&mut facts.backups, continuous) {
         backups.continuous = ContinuousBackup::Running(errors);
+        facts.failing_server_backups = servers;
     }
     Ok(Facts { hosts, failovers, components, ..facts })
 }
@@ -191,12 +192,16 @@ fn failover(cluster: &DatabaseCluster) -> Option<Failover> {
     Some(Failover { at: change.at?.wall()?, reason: change.reason.clone(), has_recovered })
 }
 
-/// The errors of the backup service and of its last restore drill.
-async fn continuous_backup(discoverd: &Discoverd) -> Option<Vec<String>> {
+/// The errors of the backup service and of its last restore drill, and the teams' servers that have one.
+async fn continuous_backup(discoverd: &Discoverd) -> Option<(Vec<String>, Vec<String>)> {
     let http = crate::state::hosts::http_client(Some(discoverd)).ok()?;
     let backups: DatabaseBackups = http.get_json(CONTINUOUS_BACKUP).await.ok()?;
     let of_servers = backups.server_failures();
     let drill = backups.drill.and_then(|drill| drill.error);
     let drill = drill.map(|error| format!("the last restore drill failed: {error}"));
-    Some(backups.problems.into_iter().chain(drill).chain(of_servers).collect())
+    let errors = backups.problems.into_iter().chain(drill).chain(of_servers).collect();
+    let failing = backups.servers.into_iter().filter(|server| {
+        !server.problems.is_empty() || server.drill.as_ref().is_some_and(|it| it.error.is_some())
+    });
+    Some((errors, failing.map(|server| server.name).collect()))
 }

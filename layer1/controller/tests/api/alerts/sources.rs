@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use axum::response::IntoResponse as _;
 use axum::{Json, Router};
+use controller_api::{App, ServerKind};
 use http::{StatusCode, Uri};
 use kit_http::ApiError;
 use kit_tasks::Tasks;
@@ -15,7 +16,6 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::Fixture;
-use crate::support::serve;
 
 /// One server for all APIs, with a response for each path. Null responds with status 500.
 pub(super) struct Fake {
@@ -26,6 +26,10 @@ pub(super) struct Fake {
 
 impl Fake {
     pub(super) async fn start(tasks: &Tasks) -> Self {
+        Self::start_at(([127, 0, 0, 1], 0).into(), tasks).await
+    }
+
+    async fn start_at(addr: SocketAddr, tasks: &Tasks) -> Self {
         let responses = Arc::new(Mutex::new(BTreeMap::<String, Value>::new()));
         let requests = Arc::new(Mutex::new(Vec::new()));
         let (known, seen) = (responses.clone(), requests.clone());
@@ -38,7 +42,9 @@ impl Fake {
             }
         };
         let router = Router::new().route("/{*path}", axum::routing::any(respond));
-        Self { addr: serve(tasks, router).await, responses, requests }
+        let listener = tokio::net::TcpListener::bind(addr).await.unwrap();
+        let addr = kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr();
+        Self { addr, responses, requests }
     }
 
     pub(super) fn set(&self, path: &str, response: Value) {
@@ -252,5 +258,48 @@ async fn failing_requests_are_a_problem_of_the_app_without_a_channel() {
 
     it.channel("/apps/demo", "late", "webhook").await;
     assert_eq!(super::statuses(&it.settle().await), ["firing"]);
+    it.stop().await;
+}
+
+#[tokio::test]
+async fn a_team_is_alerted_of_its_servers_backup_but_only_operators_get_the_error() {
+    let it = Fixture::start().await;
+    // A name in discoverd resolves to an address only, so the port is that of HTTP.
+    let fake =
+        Fake::start_at(([127, rand::random(), rand::random(), 144], 80).into(), &it.tasks).await;
+    fake.set("/services/postgres-backup/instances", json!([fake.instance()]));
+    let [own, other] = [(); 2].map(|()| format!("postgres-{}", kit_ids::AppId::random()));
+    for name in [&own, &other] {
+        let app =
+            App::team_server(name, "default", ServerKind::Team, "postgres", "postgres", "template");
+        it.server.post("/apps", &json!(app).to_string()).await.ok();
+    }
+    let service = json!({"name": "postgres-backup", "meta": {"flynn-system-app": "true"}});
+    let service = it.server.post("/apps", &service.to_string()).await.field("id");
+    it.server
+        .post("/providers", r#"{"name": "postgres", "url": "http://postgres-api.discoverd"}"#)
+        .await
+        .ok();
+    let Fixture { app, release, .. } = &it;
+    let rows = format!(
+        r#"INSERT INTO formations (app_id, release_id, processes) VALUES ('{service}', '{release}', '{{"backup": 1}}');
+        INSERT INTO resources (provider_id, external_id, server) SELECT id, 'a', '{own}' FROM providers;
+        INSERT INTO app_resources (app_id, resource_id) SELECT '{app}', id FROM resources"#
+    );
+    it.server.sql(&rows).await;
+    let failing =
+        [&own, &other].map(|name| json!({"name": name, "problems": ["s3://bucket is full"]}));
+    fake.set("/backups", json!({"servers": failing}));
+    it.channel("/apps/demo", "demo", "webhook").await;
+    let _worker = it.worker(fake.discoverd()).await;
+    let summary = format!("the continuous backup of {own} is failing");
+    let cause = "point-in-time restores may fail: contact a cluster admin";
+    assert_eq!(it.later().await, [format!("firing {summary} | {cause}")]);
+    fake.set("/backups", Value::Null);
+    assert_eq!(it.later().await, [""; 0]);
+    fake.set("/backups", json!({"servers": [failing[1]]}));
+    assert_eq!(it.later().await, [format!("resolved {summary} | backup-failed")]);
+    it.channel("", "all", "webhook").await;
+    assert!(it.later().await.concat().contains("s3://bucket is full"));
     it.stop().await;
 }
