@@ -12,6 +12,7 @@ mod reset;
 mod restore;
 mod rotation;
 mod sessions;
+mod slow_queries;
 mod source;
 
 use std::path::Path;
@@ -22,7 +23,7 @@ use appliance_api::Timestamp;
 use appliance_provider::{
     ApiError, Connections, Creation, Database, DatabaseLogin, DatabaseSession, Description,
     DirectoryFormat, Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned,
-    RemovedResource, ResourceUsage, Result, Secret, failure,
+    RemovedResource, ResourceUsage, Result, Secret, SlowQuery, failure,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -311,6 +312,10 @@ impl Provider for MongoDb {
 
     async fn close_sessions(&self, resource: &Provisioned, session: Option<&str>) -> Result<usize> {
         self.kill_operations(resource, session).await
+    }
+
+    async fn slow_queries(&self, resource: &Provisioned) -> Result<Vec<SlowQuery>> {
+        self.list_slow_queries(resource).await
     }
 
     async fn login(

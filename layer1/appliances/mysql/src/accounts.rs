@@ -18,6 +18,11 @@ pub(crate) const SYNC: &str = "flynn_sync";
 pub(crate) const DUMPER: &str = "dump";
 /// What the name of a resource's read-only login adds to that of its owner. It is replicated too.
 pub(crate) const READER: &str = "_read";
+/// The same for the login of consoles.
+pub(crate) const CONSOLE: &str = "_console";
+
+/// The privileges that the disk guard revokes while the disk is nearly full.
+pub(crate) const GROWING: &str = "INSERT, UPDATE, CREATE, ALTER, INDEX, CREATE TEMPORARY TABLES";
 
 /// A password for one purpose. Replication allows 32 characters.
 pub(crate) fn derive(password: &Secret, purpose: &str) -> String {

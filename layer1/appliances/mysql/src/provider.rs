@@ -2,6 +2,7 @@
 //!
 //! The table `flynn.resources` lists them. Their names are hexadecimal and need no escaping inside quotes.
 
+mod console;
 mod dump;
 mod load;
 mod moves;
@@ -23,7 +24,7 @@ use appliance_api::Timestamp;
 use appliance_provider::{
     ApiError, Connections, Creation, Database, DatabaseLogin, DatabaseSession, Description,
     Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource,
-    ResourceUsage, Result, Secret, failure,
+    ResourceUsage, Result, Secret, SlowQuery, failure,
 };
 use kit_tasks::{Running, Tasks};
 
@@ -153,13 +154,23 @@ async fn create_database(
 /// Gives a user all privileges on one database. A limit of 0 connections is none.
 async fn create_user(server: &mut Connection, database: &Database, connections: u16) -> Result<()> {
     let Database { user, password, name } = database;
+    create_account(server, user, &password.0, connections).await?;
+    Ok(server.execute(format!("GRANT ALL ON `{name}`.* TO `{user}`")).await?)
+}
+
+/// An account that exists is unlocked, and gets this password and limit.
+async fn create_account(
+    server: &mut Connection,
+    user: &str,
+    password: &str,
+    connections: u16,
+) -> Result<()> {
     let account = format!(
         "`{user}` IDENTIFIED BY PASSWORD '{}' WITH MAX_USER_CONNECTIONS {connections} ACCOUNT UNLOCK",
-        password_hash(&password.0)
+        password_hash(password)
     );
     server.execute(format!("CREATE USER IF NOT EXISTS {account}")).await?;
-    server.execute(format!("ALTER USER {account}")).await?;
-    Ok(server.execute(format!("GRANT ALL ON `{name}`.* TO `{user}`")).await?)
+    Ok(server.execute(format!("ALTER USER {account}")).await?)
 }
 
 async fn drop_database(server: &mut Connection, user: &str, name: &str) -> Result<()> {
@@ -271,6 +282,10 @@ impl Provider for Databases {
         self.kill_sessions(&resource.id, session).await
     }
 
+    async fn slow_queries(&self, resource: &Provisioned) -> Result<Vec<SlowQuery>> {
+        self.list_slow_queries(&resource.id).await
+    }
+
     async fn login(
         &self,
         resource: &Provisioned,
@@ -289,6 +304,7 @@ impl Provider for Databases {
         let mut server = self.connect_and_lock(&name).await?;
         server.execute(format!("ALTER USER IF EXISTS `{user}` ACCOUNT LOCK")).await?;
         server.execute(format!("KILL USER `{user}`")).await?;
+        console::remove(&mut server, &user).await?;
         reader::remove(&mut server, &user).await?;
         let mark = "UPDATE flynn.resources SET removed_at = COALESCE(removed_at, UNIX_TIMESTAMP())";
         Ok(server.execute(format!("{mark} WHERE name = '{name}'")).await?)
@@ -329,6 +345,7 @@ impl Provider for Databases {
         // An unfinished restore must not prevent this. Its staging database is removed like any other.
         let mut server = self.connect_and_lock(&name).await?;
         server.execute(format!("DROP USER IF EXISTS `{DUMPER}{name}`")).await?;
+        console::remove(&mut server, &user).await?;
         reader::remove(&mut server, &user).await?;
         drop_database(&mut server, &user, &name).await?;
         Ok(server.execute(format!("DELETE FROM flynn.resources WHERE name = '{name}'")).await?)
@@ -340,6 +357,10 @@ impl Provider for Databases {
 
     async fn move_step(&self, resource: &Provisioned, step: &MoveStep) -> Result<Inventory> {
         self.run_move_step(resource, step).await
+    }
+
+    async fn maintain(&self) -> Result<()> {
+        self.reset_full_statistics().await
     }
 
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {

@@ -57,6 +57,11 @@ pub struct SlowQuery {
     pub max_ms: f64,
 }
 
+impl SlowQuery {
+    /// How many statements a provider lists.
+    pub const MAX_LISTED: usize = 20;
+}
+
 /// The body of `POST URL/login`. The response is the [`DatabaseLogin`], or null if it does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -64,7 +69,7 @@ pub enum LoginRequest {
     GetReadOnly,
     AddReadOnly,
     RemoveReadOnly,
-    /// A login with the owner's rights but its own connection limit, which expires after a few minutes.
+    /// A login that can change the database, but has its own connection limit. A rotation revokes it at the latest.
     Console,
 }
 

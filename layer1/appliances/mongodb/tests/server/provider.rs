@@ -224,3 +224,25 @@ async fn a_killed_server_restarts(provider: &Provider, member: &Member) {
     let mut app = until("the server is back", async || provider.connect(&resource).await).await;
     assert_eq!(app.documents("items").await, [json!({"_id": 1})]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_queries_are_grouped_and_private() {
+    if !can_run() {
+        return;
+    }
+    let cluster = Cluster::start().await;
+    let provider = cluster.add_provider(&cluster.add_member("a").await).await;
+    let (app, other) = (provider.create().await, provider.create().await);
+    let mut session = provider.connect(&app).await.unwrap();
+    session.insert("items", json!({"_id": 1})).await.unwrap();
+    for code in ["sleep(150)", "sleep(151)"] {
+        session.run(json!({"find": "items", "filter": {"$where": code}})).await.unwrap();
+    }
+    let slow = provider.client.slow_queries(&app).await.unwrap();
+    let query = r#"items {"find":"?","filter":{"$where":"?"}"#;
+    let found = slow.iter().find(|it| it.query.starts_with(query));
+    assert!(found.is_some_and(|it| it.calls == 2 && it.total_ms > it.max_ms), "{slow:?}");
+    let slow = provider.client.slow_queries(&other).await.unwrap();
+    assert!(!slow.iter().any(|it| it.query.contains("items")), "{slow:?}");
+    cluster.tasks.shutdown(TIMEOUT).await;
+}

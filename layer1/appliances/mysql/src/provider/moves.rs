@@ -7,7 +7,7 @@ use appliance_api::provider::{Inventory, MoveStep, Setting, SettingScope};
 use appliance_provider::{ApiError, Checksum, Database, Provisioned, Result};
 
 use super::rotation::end_sessions;
-use super::{Databases, Defaults, SIZE, find, objects, reader, swap};
+use super::{Databases, Defaults, SIZE, console, find, objects, reader, swap};
 use crate::accounts::DUMPER;
 use crate::wire::{Connection, identifier, quoted};
 
@@ -87,6 +87,7 @@ impl Databases {
         let mut server = self.connect_for_change(name).await?;
         find(&mut server, id, "1").await?;
         server.execute(format!("ALTER USER `{user}` ACCOUNT LOCK")).await?;
+        console::remove(&mut server, user).await?;
         let sessions = format!("user = '{user}' OR (db = '{name}' AND user <> '{DUMPER}{name}')");
         end_sessions(&mut server, &sessions).await?;
         // A prepared transaction is a promise to commit, and no dump contains it.

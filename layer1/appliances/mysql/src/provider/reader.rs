@@ -1,11 +1,11 @@
 //! A database's read-only login. Its name and password are derived from the owner's, so nothing else is stored.
 
-use appliance_provider::{ApiError, Database, DatabaseLogin, LoginRequest, Provisioned, Result};
+use appliance_provider::{Database, DatabaseLogin, LoginRequest, Provisioned, Result};
 
 use super::rotation::end_sessions;
-use super::{Databases, find};
+use super::{Databases, console, create_account, find};
 use crate::accounts::READER;
-use crate::wire::{Connection, password_hash};
+use crate::wire::Connection;
 
 const CONNECTIONS: u16 = 20;
 
@@ -31,9 +31,7 @@ impl Databases {
             LoginRequest::RemoveReadOnly => {
                 remove(&mut server, &database.user).await.map(|()| None)
             }
-            LoginRequest::Console => {
-                Err(ApiError::validation_plain("MariaDB has no separate login for consoles"))
-            }
+            LoginRequest::Console => console::add(&mut server, &database).await.map(Some),
         }
     }
 }
@@ -50,12 +48,8 @@ pub(super) async fn exists(server: &mut Connection, owner: &str) -> Result<bool>
 /// Creates the login, or gives it its password and privileges again.
 async fn add(server: &mut Connection, database: &Database) -> Result<DatabaseLogin> {
     let reader = login(database);
-    let (user, name, hash) = (&reader.user, &database.name, password_hash(&reader.password));
-    let account = format!(
-        "`{user}` IDENTIFIED BY PASSWORD '{hash}' WITH MAX_USER_CONNECTIONS {CONNECTIONS} ACCOUNT UNLOCK"
-    );
-    server.execute(format!("CREATE USER IF NOT EXISTS {account}")).await?;
-    server.execute(format!("ALTER USER {account}")).await?;
+    let (user, name) = (&reader.user, &database.name);
+    create_account(server, user, &reader.password, CONNECTIONS).await?;
     server.execute(format!("GRANT SELECT, SHOW VIEW ON `{name}`.* TO `{user}`")).await?;
     Ok(reader)
 }

@@ -3,7 +3,7 @@
 
 use appliance_provider::{Database, Result};
 
-use super::{Databases, SLOW, find, reader, swap};
+use super::{Databases, SLOW, console, find, reader, swap};
 use crate::accounts::DUMPER;
 
 impl Databases {
@@ -22,6 +22,7 @@ impl Databases {
         // Open transactions of the app or of a dump would block the statement.
         server.execute(format!("KILL USER `{user}`")).await?;
         server.execute(format!("KILL USER `{DUMPER}{name}`")).await?;
+        console::remove(&mut server, &user).await?;
         reader::disconnect(&mut server, &user).await?;
         self.check_prepared_transactions(&name).await?;
         server.timeout = SLOW;

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use appliance_provider::{ApiError, Database, Provisioned, Result, Secret};
 
-use super::{Databases, find, reader, swap};
-use crate::accounts::{ADMIN, DUMPER};
+use super::{Databases, console, find, reader, swap};
+use crate::accounts::{ADMIN, CONSOLE, DUMPER};
 use crate::wire::{Connection, identifier, quoted};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -28,6 +28,7 @@ impl Databases {
         find(&mut server, id, "1").await?;
         server.execute("SET lock_wait_timeout = 10").await?;
         server.execute(format!("ALTER USER `{user}` ACCOUNT LOCK")).await?;
+        console::remove(&mut server, &user).await?;
         reader::lock(&mut server, &user).await?;
         let started = Instant::now();
         while !lock_out(&mut server, &user, &name).await? {
@@ -106,7 +107,9 @@ async fn revocations(
 /// The database and the DROP statement of each object that runs as the user in another database, and of each trigger
 /// that runs as another app's user in its own. Reading further columns of a view could run its functions.
 async fn objects(server: &mut Connection, user: &str, name: &str) -> Result<Vec<(String, String)>> {
-    let abroad = |database: &str| format!("definer = '{user}@%' AND {database} <> '{name}'");
+    let abroad = |database: &str| {
+        format!("definer IN ('{user}@%', '{user}{CONSOLE}@%') AND {database} <> '{name}'")
+    };
     let mut objects = Vec::new();
     for list in [
         format!("db, name, type FROM mysql.proc WHERE {}", abroad("db")),

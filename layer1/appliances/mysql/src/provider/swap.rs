@@ -17,7 +17,7 @@ use super::objects::{self, Object, not_restored};
 use super::tables::{move_tables, tables};
 use super::warnings::{Warnings, excerpt};
 use super::{
-    Databases, Defaults, SLOW, create_database, drop_database, find, is_restricted, reader,
+    Databases, Defaults, SLOW, console, create_database, drop_database, find, is_restricted, reader,
 };
 use crate::accounts::DUMPER;
 use crate::wire::{Connection, literal, password_hash};
@@ -86,6 +86,7 @@ impl Databases {
         // Otherwise the app could keep writing after a crash, until the swap is finished.
         server.execute(format!("ALTER USER `{user}` ACCOUNT LOCK")).await?;
         server.execute(format!("KILL USER `{user}`")).await?;
+        console::remove(&mut server, &user).await?;
         // The app may have prepared one since the first check. Without a recorded swap, this lets the app in again.
         if let Err(error) = self.check_prepared_transactions(&name).await {
             self.finish_swap(&mut server, &name).await?;

@@ -10,7 +10,7 @@ use appliance_driver::disk::{self, Space};
 
 use super::data::Data;
 use super::{Config, LOCALHOST};
-use crate::accounts::{ADMIN, DUMPER};
+use crate::accounts::{ADMIN, DUMPER, GROWING};
 use crate::wire::{Connection, SqlError, identifier};
 
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -18,7 +18,6 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const IDLE_CHECKS: u32 = 60;
 /// How many bytes of the reserve one database may take.
 const ALLOWANCE: u64 = 16 << 20;
-const GROWING: &str = "INSERT, UPDATE, CREATE, ALTER, INDEX, CREATE TEMPORARY TABLES";
 
 pub(super) async fn run(config: Config, data: Data) {
     let (mut sizes, mut idle) = (BTreeMap::new(), 0);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::data::Data;
 use super::{Config, LOCALHOST};
-use crate::accounts::{ADMIN, READER};
+use crate::accounts::{ADMIN, CONSOLE, READER};
 use crate::wire::{Connection, SqlError};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ pub(super) async fn run(config: Config, data: Data) {
     }
 }
 
-/// Returns the password hash of each app's user and read-only login. On a replica, one that is not `known` is new.
+/// Returns the password hash of each app's user and further logins. On a replica, one that is not `known` is new.
 async fn check(
     config: &Config,
     data: &Data,
@@ -37,7 +37,7 @@ async fn check(
     let mut passwords = BTreeMap::new();
     let query = format!(
         "SELECT User, authentication_string, name, BINARY User = owner FROM flynn.resources \
-         JOIN mysql.user ON BINARY User = owner OR BINARY User = CONCAT(owner, '{READER}')"
+         JOIN mysql.user ON BINARY User IN (owner, CONCAT(owner, '{READER}'), CONCAT(owner, '{CONSOLE}'))"
     );
     for row in server.query(&query).await? {
         let (user, hash) = (row.at(0), row.at(1));

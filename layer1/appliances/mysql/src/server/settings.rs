@@ -76,6 +76,27 @@ innodb_use_native_aio = OFF
 key_buffer_size = 1M
 aria_pagecache_buffer_size = 32M
 
+# Only the statistics of statements are collected, to save memory.
+performance_schema = ON
+performance_schema_instrument = '%=OFF'
+performance_schema_instrument = 'statement/%=ON'
+performance_schema_digests_size = 2000
+performance_schema_accounts_size = 0
+performance_schema_hosts_size = 0
+performance_schema_users_size = 0
+performance_schema_events_stages_history_long_size = 0
+performance_schema_events_statements_history_long_size = 0
+performance_schema_events_statements_history_size = 0
+performance_schema_events_transactions_history_long_size = 0
+performance_schema_events_waits_history_long_size = 0
+performance_schema_max_statement_stack = 1
+performance_schema_max_memory_classes = 0
+performance_schema_max_mutex_classes = 0
+performance_schema_max_stage_classes = 0
+performance_schema_max_prepared_statements_instances = 0
+performance_schema_max_table_handles = 0
+performance_schema_max_table_instances = 0
+
 server_id = {server_id}
 read_only = ON
 skip_slave_start

@@ -1,10 +1,11 @@
-//! A read-only login reads its database, and changes nothing.
+//! The logins besides the owner's, and slow queries.
 
 use appliance_api::provider::{LoginRequest, MoveStep, Provisioned};
+use appliance_mysql::wire::Connection;
 
-use crate::support::{Platform, connect, run, volume};
+use crate::support::{APP_CONNECTIONS, Platform, connect, run, until, volume};
 
-/// The resource with the credentials of its read-only login.
+/// The resource with the credentials of another login.
 async fn reader(
     platform: &Platform,
     resource: &Provisioned,
@@ -45,5 +46,59 @@ async fn a_read_only_login_cannot_write_and_follows_a_rotation() {
 
     assert!(reader(&platform, &app, LoginRequest::RemoveReadOnly).await.is_none());
     assert!(connect(&new).await.is_err());
+    platform.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn consoles_dumps_and_slow_queries_work_at_the_connection_limit() {
+    let volume = volume();
+    let platform = Platform::start(volume.path()).await;
+    let (app, other, provider) =
+        (platform.create().await, platform.create().await, &platform.provider);
+    let mut leaked = Vec::new();
+    for _ in 0..APP_CONNECTIONS {
+        leaked.push(connect(&app).await.unwrap());
+    }
+    assert_eq!(connect(&app).await.unwrap_err().code(), Some(1226));
+    let open = async |resource| {
+        let login = reader(&platform, resource, LoginRequest::Console).await.unwrap();
+        (connect(&login).await.unwrap(), login)
+    };
+    let is_revoked = async |(mut session, login): (Connection, Provisioned)| {
+        session.execute("SELECT 1").await.is_err() && connect(&login).await.is_err()
+    };
+    let mut console = open(&app).await;
+    console.0.execute("CREATE TABLE orders AS SELECT 1 AS a").await.unwrap();
+    let use_other = format!("USE `{}`", other.env["MYSQL_DATABASE"]);
+    for sql in ["CREATE VIEW v AS SELECT 1", "DROP TABLE orders", &use_other] {
+        assert!(console.0.execute(sql).await.unwrap_err().to_string().contains("denied"), "{sql}");
+    }
+
+    leaked[0].query("SELECT a FROM orders WHERE a = 7").await.unwrap();
+    until("the statement is counted", async || {
+        let slow = provider.slow_queries(&app).await.unwrap();
+        slow.iter().any(|it| it.query.ends_with("`orders` WHERE `a` = ?") && it.total_ms > 0.0)
+    })
+    .await;
+    assert_eq!(provider.slow_queries(&other).await.unwrap(), []);
+    let all = run(&other, "SELECT * FROM performance_schema.events_statements_summary_by_digest");
+    assert_eq!(all.await.unwrap_err().code(), Some(1142));
+
+    platform.restore(&app, platform.dump(&app).await).await.unwrap();
+    assert!(is_revoked(console).await);
+    let console = open(&app).await;
+    provider.move_step(&app, &MoveStep::Lock).await.unwrap();
+    assert!(
+        provider.login(&app, LoginRequest::Console).await.is_err() && is_revoked(console).await
+    );
+    provider.move_step(&app, &MoveStep::Unlock).await.unwrap();
+    let console = open(&app).await;
+    provider.rotate(&app).await.unwrap();
+    assert!(
+        provider.login(&app, LoginRequest::Console).await.is_err() && is_revoked(console).await
+    );
+    let console = open(&other).await;
+    platform.http.delete(&format!("/databases?id={}", other.id)).await.unwrap();
+    assert!(is_revoked(console).await);
     platform.stop().await;
 }

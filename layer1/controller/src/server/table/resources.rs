@@ -154,7 +154,7 @@ pub(super) fn rows() -> Vec<Row> {
         delete(READ_ONLY_LOGIN, App(Admin), logins::remove_read_only, "Remove the read-only login")
             .note("Also requires the role on the resource's app."),
         post("/apps/{app}/resources/{id}/console-login", App(Deployer), logins::open_console, "Create a temporary login")
-            .note("It has the rights of the database's owner, and works while the owner is at its connection limit.")
+            .note("It can change the database, and works while the owner is at its connection limit.")
             .returns::<api::DatabaseLogin>(),
         get(SETTINGS, App(Viewer), redis::get, "Get the settings of a Redis database")
             .returns::<api::RedisSettings>(),
