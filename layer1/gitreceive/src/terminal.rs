@@ -66,6 +66,11 @@ impl Terminal {
         Self { out, err, style, line: Vec::new(), error_line: Vec::new() }
     }
 
+    /// Whether git writes to a terminal.
+    pub(crate) fn is_interactive(&self) -> bool {
+        self.style == Style::Overwriting
+    }
+
     /// A line of our own.
     pub(crate) async fn print_line(&mut self, text: &str) {
         self.output(format!("{text}\n").as_bytes()).await;

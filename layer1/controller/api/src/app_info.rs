@@ -70,6 +70,23 @@ pub struct RouteSummary {
     pub redirect_to: Option<String>,
 }
 
+impl RouteSummary {
+    /// The URL of the first HTTP route. Whole domains that serve the app themselves come first. `platform` is the
+    /// `HOST[:PORT]` of any of the platform's HTTPS services.
+    pub fn web_url(routes: &[Self], platform: &str) -> Option<String> {
+        let http = routes.iter().filter(|route| route.kind == RouteKind::Http);
+        let route = http.min_by_key(|route| {
+            (route.domain.starts_with('*'), route.redirect_to.is_some(), !route.path.is_empty())
+        })?;
+        let Self { domain, path, .. } = route;
+        Some(match platform.rsplit_once(':') {
+            Some((_, port)) if route.port == 0 => format!("https://{domain}:{port}{path}"),
+            _ if route.has_certificate => format!("https://{route}"),
+            _ => format!("http://{route}"),
+        })
+    }
+}
+
 impl From<&Route> for RouteSummary {
     fn from(route: &Route) -> Self {
         Self {

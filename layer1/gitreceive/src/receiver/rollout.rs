@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use controller_api::{
     BuildDeployment, BuildStep, DeployRefusal as _, Deployment, NewBuildDeployment, Release,
+    RouteSummary,
 };
 use kit_ids::{ArtifactId, ReleaseId};
 use tokio::time::{Instant, timeout};
@@ -19,6 +20,9 @@ use crate::terminal::Terminal;
 const TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long that needs no word.
 const UNNOTICED: Duration = Duration::from_secs(2);
+
+/// How long a finished push waits for the app's URL.
+const URL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What people know the serving process type as.
 const WEB: &str = "web";
@@ -96,10 +100,23 @@ pub(super) async fn run(
         terminal.print_line(&format!("-----> Released {}", made.release.label())).await;
     }
     terminal.print_line("=====> Application deployed").await;
+    if terminal.is_interactive()
+        && serves(&made.release)
+        && let Ok(Some(url)) = timeout(URL_TIMEOUT, web_url(context)).await
+    {
+        terminal.print_line(&format!("       {url}")).await;
+    }
     if made.is_first {
         phase::postdeploy(context, (release_id(&made)?, &made.release), terminal, shutdown).await;
     }
     Ok(())
+}
+
+/// The dashboard's URL has the cluster's HTTPS port.
+async fn web_url(context: &StageContext<'_>) -> Option<String> {
+    let info = context.controller.app_info(context.target.id.as_str()).await.ok()?;
+    let dashboard = context.controller.dashboard().await.ok()?.url.unwrap_or_default();
+    RouteSummary::web_url(&info.routes, dashboard.strip_prefix("https://").unwrap_or_default())
 }
 
 const NO_WEB: &str = "-----> WARN: there is no web process, so the app will not serve HTTP requests. If it has a server, add \

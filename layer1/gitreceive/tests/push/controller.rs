@@ -10,7 +10,9 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
 use bytes::{Bytes, BytesMut};
-use controller_api::{App, Artifact, BuildStep, NewBuildDeployment, Release};
+use controller_api::{
+    App, AppInfo, Artifact, BuildStep, NewBuildDeployment, Release, Route, RouteSummary,
+};
 use futures_util::StreamExt as _;
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
 use kit_http::sse::{self, Event};
@@ -143,8 +145,12 @@ impl Controller {
     }
 
     pub(crate) fn router(&self) -> Router {
+        let routes = [RouteSummary::from(&Route::http("demo.test", "demo-web"))];
+        let info = AppInfo { routes: routes.into(), ..AppInfo::default() };
         Router::new()
+            .route("/dashboard", get(Json(json!({"url": "https://dashboard.test:8443"}))))
             .route("/apps", get(Json(json!([]))))
+            .route("/apps/{app}/info", get(Json(info)))
             .route("/apps/{app}", get(app))
             .route("/apps/{app}/release", get(current_release))
             .route("/apps/{app}/releases", get(releases))

@@ -207,6 +207,7 @@ async fn only_a_terminal_gets_escape_sequences() {
     let (accepted, said) = work.push("--progress", &[&world.url(), "master"]).await;
     assert!(accepted && said.contains("\u{1b}[1G\u{1b}[K-----> Building demo..."), "{said:?}");
     assert!(said.contains("\u{1b}[Kred") && !said.contains("[31m"), "{said:?}");
+    assert!(said.contains(" https://demo.test:8443"), "only a terminal gets the URL: {said:?}");
     world.stop().await;
 }
 
