@@ -67,5 +67,6 @@ async fn apps_are_listed_by_project_and_group_with_the_troubled_first() {
     assert_eq!(second[32..], ["app-blog", "group-office", "project-shop"]);
     let page = viewer.get("/").await.body;
     assert!(page.contains("Build 1 failed") && page.contains("and 2 more, at the top"), "{page}");
+    assert!(page.contains(">Deployment failed<") && !page.contains(">Down<"), "{page}");
     assert!(!page.contains("/cluster/") && page.len() < 80_000, "{} bytes", page.len());
 }

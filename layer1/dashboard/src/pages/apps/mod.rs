@@ -57,11 +57,14 @@ fn app_path(app: &str, rest: &str) -> String {
     format!("/apps/{}{rest}", ui::segment(app))
 }
 
-/// A sleeping app has no jobs, but serves requests.
+/// A sleeping app has no jobs, but serves requests. An app that should have none, such as a new one, is not down.
 pub(super) fn app_badge(state: AppState, jobs: ProcessSummary) -> Badge {
-    match state == AppState::Stopped && jobs.sleeping {
-        true => Tone::Neutral.badge("Sleeping"),
-        false => state_badge(state),
+    if state == AppState::Stopped && jobs.sleeping {
+        Tone::Neutral.badge("Sleeping")
+    } else if state == AppState::Failed && jobs.desired == 0 {
+        Tone::Danger.badge("Deployment failed")
+    } else {
+        state_badge(state)
     }
 }
 
