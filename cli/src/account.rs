@@ -4,9 +4,7 @@ pub(crate) mod credentials;
 pub(crate) mod link;
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use controller_api::{
-    ClientError, Grant, GrantUpdate, REASON_UNVERIFIED_USER, Role, Timestamp, Token,
-};
+use controller_api::{ClientError, Grant, GrantUpdate, REASON_UNVERIFIED_USER, Role, Token};
 
 use crate::connection::{Controller, is_missing};
 use crate::context::Context;
@@ -55,10 +53,6 @@ pub(crate) fn role_on(role: Role, team: Option<&str>, app: Option<&str>) -> Stri
 
 pub(crate) fn describe_grant(grant: &Grant) -> String {
     role_on(grant.role, grant.team.as_deref(), grant.app.as_deref())
-}
-
-pub(crate) fn time(at: Timestamp) -> String {
-    at.0.format("%Y-%m-%d %H:%M UTC").to_string()
 }
 
 /// The app that `-a` names as the scope of a new token or invitation. A git remote or FLYNN_APP never sets a scope.

@@ -1,8 +1,8 @@
 //! What several commands read, check and say about an app.
 
 use controller_api::{
-    AppInfo, AppProblem, AppState, AppStatus, Membership, ProblemKind, ProcessCounts, Release,
-    ResourceSummary, RouteKind, RouteSummary, Volume,
+    AppProblem, AppState, AppStatus, Membership, ProblemKind, ProcessCounts, Release,
+    ResourceSummary, RouteSummary, Volume,
 };
 
 use crate::connection::{Controller, optional};
@@ -41,15 +41,6 @@ pub(crate) async fn require_groups(controller: &Controller, command: &str) -> Re
     optional(controller.groups().await)?.map(drop).ok_or_else(|| needs_update(command))
 }
 
-/// The app's summary; `None` if the controller is too old to have it.
-pub(crate) async fn summary(controller: &Controller, app: &str) -> Result<Option<AppInfo>> {
-    match controller.app_info(app).await.map_err(Error::from) {
-        Ok(info) => Ok(Some(info)),
-        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
 /// Warns whoever gives a preview something of lasting value, such as a volume or a domain.
 pub(crate) async fn warn_if_preview(
     controller: &Controller,
@@ -68,19 +59,8 @@ pub(crate) async fn warn_if_preview(
     ))
 }
 
-/// The URL of the first HTTP route. Whole domains that serve the app themselves come first.
 pub(crate) fn web_url(cluster: &Cluster, routes: &[RouteSummary]) -> Option<String> {
-    let http = routes.iter().filter(|route| route.kind == RouteKind::Http);
-    let route = http.min_by_key(|route| {
-        (route.domain.starts_with('*'), route.redirect_to.is_some(), !route.path.is_empty())
-    })?;
-    let RouteSummary { domain, path, .. } = route;
-    // A port in the cluster's domain is its HTTPS port.
-    Some(match cluster.git_host().and_then(|host| host.rsplit_once(':')) {
-        Some((_, port)) if route.port == 0 => format!("https://{domain}:{port}{path}"),
-        _ if route.has_certificate => format!("https://{route}"),
-        _ => format!("http://{route}"),
-    })
+    RouteSummary::web_url(routes, cluster.git_host().unwrap_or_default())
 }
 
 /// An app's state. One whose jobs are all asleep is not stopped.

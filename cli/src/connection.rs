@@ -50,6 +50,14 @@ pub(crate) fn optional<T>(result: Result<T, ClientError>) -> Result<Option<T>, E
     }
 }
 
+/// Like [`optional`], but a missing app remains an error.
+pub(crate) fn optional_in_app<T>(result: Result<T, ClientError>) -> Result<Option<T>, Error> {
+    match result.map_err(Error::from) {
+        Err(error) if error.is_missing_in_app() => Ok(None),
+        other => other.map(Some),
+    }
+}
+
 /// Whether the requested object does not exist, by status or by error code.
 pub(crate) fn is_missing(error: &ClientError) -> bool {
     let code = error.api_code();

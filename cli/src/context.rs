@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{BufRead, Write};
 
 use kit_terminal::{printable, without_colors};
+use serde::Serialize;
 
 use crate::connection::{self, Controller};
 use crate::environment::Environment;
@@ -57,10 +58,15 @@ impl Context<'_> {
     }
 
     /// Prints the output of `--json`.
-    pub(crate) fn json(&mut self, value: &impl serde::Serialize) -> Result<()> {
+    pub(crate) fn json(&mut self, value: &impl Serialize) -> Result<()> {
         let text = serde_json::to_string_pretty(value)
             .map_err(|error| Error::msg(format!("could not encode the output as JSON: {error}")))?;
         self.stdout(text)
+    }
+
+    /// Prints the result of a change as JSON, or else its confirmation.
+    pub(crate) fn report(&mut self, json: bool, result: &impl Serialize, text: &str) -> Result<()> {
+        if json { self.json(result) } else { self.stderr(text) }
     }
 
     /// A line on stderr, where confirmations go.

@@ -17,12 +17,13 @@ mod tunnel;
 use std::path::PathBuf;
 
 use controller_api::resource_variables::{DATABASE_URL, Vars, parse_name, url_variable};
-use controller_api::{NewJob, Release, Resource, Role};
+use controller_api::{DatabaseEngine, NewJob, Release, Resource, Role};
 use kit_ids::ResourceId;
 
 use self::resource::required_id;
 use self::servers::Failover;
 use self::transfer::Input;
+use crate::arguments::options::Json;
 use crate::attached::{self, Ends};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
@@ -40,7 +41,7 @@ const LESS: &str =
 /// The names that distinguish one engine's command from another's.
 #[derive(Debug)]
 pub(crate) struct Engine {
-    pub(crate) names: controller_api::DatabaseEngine,
+    pub(crate) names: DatabaseEngine,
     /// What the original client calls a resource.
     pub(crate) noun: &'static str,
     /// The prefix of its variables, except the marker and `DATABASE_URL`.
@@ -50,7 +51,7 @@ pub(crate) struct Engine {
 }
 
 impl std::ops::Deref for Engine {
-    type Target = controller_api::DatabaseEngine;
+    type Target = DatabaseEngine;
 
     fn deref(&self) -> &Self::Target {
         &self.names
@@ -65,6 +66,14 @@ pub(crate) struct Args<A: clap::Subcommand> {
     pub(crate) db: Option<String>,
     #[command(subcommand)]
     pub(crate) action: A,
+}
+
+/// The database that a command is about.
+#[derive(Clone, Copy)]
+pub(crate) struct Selection<'a> {
+    pub(crate) engine: &'a Engine,
+    /// The value of `--db`.
+    pub(crate) name: Option<&'a str>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -114,10 +123,7 @@ pub(crate) enum Action {
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Common {
     /// Show the database's version, size, connections, servers and last backup
-    Info {
-        #[arg(long)]
-        json: bool,
-    },
+    Info(Json),
     #[command(flatten)]
     Activity(activity::Activity),
     /// Delete all data of the database, and keep its credentials
@@ -135,90 +141,80 @@ pub(crate) enum Common {
         port: Option<u16>,
     },
     /// Show the database servers: roles, replication lag and the last failover
-    Status {
-        #[arg(long)]
-        json: bool,
-    },
+    Status(Json),
     /// Promote another server to primary
     Failover(Failover),
 }
 
 impl Common {
-    pub(crate) async fn run(
-        self,
-        engine: &Engine,
-        db: Option<&str>,
-        context: &mut Context<'_>,
-    ) -> Result<()> {
+    pub(crate) async fn run(self, db: Selection<'_>, context: &mut Context<'_>) -> Result<()> {
         match self {
-            Self::Info { json } => info::run(engine, json, db, context).await,
-            Self::Activity(action) => action.run(engine, db, context).await,
-            Self::Reset { name: Some(name), .. } if db.is_some_and(|db| db != name) => {
+            Self::Info(Json { json }) => info::run(db, json, context).await,
+            Self::Activity(action) => action.run(db, context).await,
+            Self::Reset { name: Some(name), .. } if db.name.is_some_and(|db| db != name) => {
                 Err(Error::msg("two databases are named").hint("remove --db or the argument"))
             }
             Self::Reset { yes, name } => {
-                reset::run(engine, yes, db.or(name.as_deref()), context).await
+                reset::run(Selection { name: db.name.or(name.as_deref()), ..db }, yes, context)
+                    .await
             }
-            Self::Tunnel { port } => tunnel::run(engine, port.unwrap_or(0), db, context).await,
-            Self::Status { json } => servers::status(engine, json, db, context).await,
-            Self::Failover(args) => servers::fail_over(engine, args, db, context).await,
+            Self::Tunnel { port } => tunnel::run(db, port.unwrap_or(0), context).await,
+            Self::Status(Json { json }) => servers::status(db, json, context).await,
+            Self::Failover(args) => servers::fail_over(db, args, context).await,
         }
     }
 }
 
-pub(crate) async fn run(
-    engine: &Engine,
-    action: Action,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    match action {
-        Action::Common(action) => action.run(engine, db, context).await,
-        Action::Dump { quiet, file } => {
-            let (controller, app) = context.controller_and_app()?;
-            let file = transfer::output_file(file, engine.dumps_text, context)?;
-            let resource = engine.resource(&controller, &app, db).await?;
-            let database = (engine.provider, required_id(&resource)?);
-            transfer::dump(&controller, database, file.as_deref(), quiet, context).await
-        }
-        Action::Restore { quiet, file } => {
-            let (controller, app) = context.controller_and_app()?;
-            let input = Input::open(file, context).await?;
-            role::require(&controller, &app, Role::Admin, "restoring a database").await?;
-            let resource = engine.resource(&controller, &app, db).await?;
-            let database = (engine.provider, required_id(&resource)?);
-            transfer::restore(&controller, database, input, quiet, context).await
-        }
-        Action::Fork { yes, from } => fork::run(engine, (&from, db), yes, context).await,
-        Action::Credentials(credentials::Action::Rotate(args)) => {
-            credentials::rotate(engine, db, args, context).await
+impl Action {
+    pub(crate) async fn run(self, db: Selection<'_>, context: &mut Context<'_>) -> Result<()> {
+        let Selection { engine, name } = db;
+        match self {
+            Self::Common(action) => action.run(db, context).await,
+            Self::Dump { quiet, file } => {
+                let (controller, app) = context.controller_and_app()?;
+                let file = transfer::output_file(file, engine.dumps_text, context)?;
+                let resource = engine.resource(&controller, &app, name).await?;
+                let database = (engine.provider, required_id(&resource)?);
+                transfer::dump(&controller, database, file.as_deref(), quiet, context).await
+            }
+            Self::Restore { quiet, file } => {
+                let (controller, app) = context.controller_and_app()?;
+                let input = Input::open(file, context).await?;
+                role::require(&controller, &app, Role::Admin, "restoring a database").await?;
+                let resource = engine.resource(&controller, &app, name).await?;
+                let database = (engine.provider, required_id(&resource)?);
+                transfer::restore(&controller, database, input, false, quiet, context).await
+            }
+            Self::Fork { yes, from } => fork::run(db, &from, yes, context).await,
+            Self::Credentials(action) => credentials::run(db, action, context).await,
         }
     }
 }
 
-/// Runs the engine's client in a job of the app, with the credentials of one database.
-pub(crate) async fn console(
-    engine: &Engine,
-    console: Console,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let (controller, app) = context.controller_and_app()?;
-    let resource = engine.resource(&controller, &app, db).await?;
-    let description = controller.provider_status(engine.provider).await?.description;
-    let command = description.map(|it| it.console).filter(|command| !command.is_empty());
-    let (Some(command), Some(servers)) = (command, resource.database_service()) else {
-        return Err(Error::msg(format!("the {} provider has no console", engine.provider)));
-    };
-    let release = engine.tools(&controller, &app, servers).await?;
-    let job = NewJob {
-        release: release.id,
-        args: [command, console.arguments].concat(),
-        env: resource.env,
-        disable_log: true,
-        ..NewJob::default()
-    };
-    run_console(&controller, &app, job, context).await
+impl Console {
+    /// Runs the engine's client in a job of the app, with the credentials of one database.
+    pub(crate) async fn run(self, db: Selection<'_>, context: &mut Context<'_>) -> Result<()> {
+        let Selection { engine, name } = db;
+        let (controller, app) = context.controller_and_app()?;
+        let resource = engine.resource(&controller, &app, name).await?;
+        let description = controller.provider_status(engine.provider).await?.description;
+        let command = description.map(|it| it.console).filter(|command| !command.is_empty());
+        let (Some(command), Some(servers)) = (command, resource.database_service()) else {
+            return Err(Error::msg(format!("the {} provider has no console", engine.provider)));
+        };
+        let release = engine.tools(&controller, &app, servers).await?;
+        let mut job = NewJob {
+            release: release.id,
+            args: [command, self.arguments].concat(),
+            env: resource.env,
+            disable_log: true,
+            ..NewJob::default()
+        };
+        if engine.names == MYSQL.names {
+            activity::avoid_connection_limit(engine, &controller, &app, &mut job.env).await;
+        }
+        run_console(&controller, &app, job, context).await
+    }
 }
 
 /// Connects a client's job to this terminal.
@@ -244,19 +240,16 @@ pub(crate) struct Attached {
 
 impl Attached {
     /// Refuses a database of which the app has only a copy of the variables.
-    pub(crate) async fn find(
-        engine: &Engine,
-        db: Option<&str>,
-        context: &Context<'_>,
-    ) -> Result<Self> {
+    pub(crate) async fn find(db: Selection<'_>, context: &Context<'_>) -> Result<Self> {
+        let engine = db.engine;
         let (controller, app) = context.controller_and_app()?;
-        let found = engine.resource(&controller, &app, db).await;
+        let found = engine.resource(&controller, &app, db.name).await;
         let app = controller.app(&app).await?;
         let is_own =
             |resource: &Resource| app.id.as_ref().is_some_and(|id| resource.apps.contains(id));
         let resource = match found {
             // If the app has only a copied URL, the error below names the owner.
-            Err(error) if db.is_none() => {
+            Err(error) if db.name.is_none() => {
                 let env = current_env(&controller, &app.name).await?;
                 let mut all = optional(controller.provider_resources(engine.provider).await)?
                     .unwrap_or_default();
@@ -406,30 +399,14 @@ pub(crate) async fn current_env(controller: &Controller, app: &str) -> Result<Va
     Ok(env)
 }
 
-pub(crate) const MONGODB: Engine = Engine {
-    names: controller_api::DatabaseEngine::MONGODB,
-    noun: "database",
-    prefix: "MONGO",
-    dumps_text: false,
-};
+pub(crate) const MONGODB: Engine =
+    Engine { names: DatabaseEngine::MONGODB, noun: "database", prefix: "MONGO", dumps_text: false };
 
-pub(crate) const MYSQL: Engine = Engine {
-    names: controller_api::DatabaseEngine::MYSQL,
-    noun: "database",
-    prefix: "MYSQL_",
-    dumps_text: true,
-};
+pub(crate) const MYSQL: Engine =
+    Engine { names: DatabaseEngine::MYSQL, noun: "database", prefix: "MYSQL_", dumps_text: true };
 
-pub(crate) const POSTGRES: Engine = Engine {
-    names: controller_api::DatabaseEngine::POSTGRES,
-    noun: "database",
-    prefix: "PG",
-    dumps_text: false,
-};
+pub(crate) const POSTGRES: Engine =
+    Engine { names: DatabaseEngine::POSTGRES, noun: "database", prefix: "PG", dumps_text: false };
 
-pub(crate) const REDIS: Engine = Engine {
-    names: controller_api::DatabaseEngine::REDIS,
-    noun: "server",
-    prefix: "REDIS_",
-    dumps_text: false,
-};
+pub(crate) const REDIS: Engine =
+    Engine { names: DatabaseEngine::REDIS, noun: "server", prefix: "REDIS_", dumps_text: false };

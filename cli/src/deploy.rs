@@ -19,7 +19,7 @@ use kit_ids::{DeploymentId, ReleaseId};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
-use crate::connection::{Controller, Events, optional};
+use crate::connection::{Controller, Events, optional, optional_in_app};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::lossless::Lossless;
@@ -33,18 +33,7 @@ const ATTEMPTS: u32 = 20;
 
 /// The app's current release, if it has one.
 pub(crate) async fn current(controller: &Controller, app: &str) -> Result<Option<Release>> {
-    current_as(controller, app).await
-}
-
-pub(crate) async fn current_as<T: DeserializeOwned>(
-    controller: &Controller,
-    app: &str,
-) -> Result<Option<T>> {
-    match controller.app_release_as(app).await.map_err(Error::from) {
-        Ok(release) => Ok(Some(release)),
-        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(None),
-        Err(error) => Err(error),
-    }
+    optional_in_app(controller.app_release_as(app).await)
 }
 
 /// A release for a message: its number on a terminal, and otherwise its ID.
@@ -72,7 +61,7 @@ pub(crate) async fn find<T: DeserializeOwned>(
         return Ok(controller.release_as(id).await?);
     }
     match controller.app_release_by_as(app, id).await.map_err(Error::from) {
-        Err(error) if error.is_missing() && !error.is_about_the_app() => {
+        Err(error) if error.is_missing_in_app() => {
             let is_old = current(controller, app).await?.is_some_and(|release| release.number == 0);
             Err(Error::msg(format!("{app} has no release {id}")).hint(if is_old {
                 "this cluster does not number releases until it is updated: use the release's ID"
@@ -126,7 +115,7 @@ pub(crate) async fn send_when_idle<T, F: Future<Output = Result<T, ClientError>>
             }
             Err(error) => Error::from(error),
         };
-        if !error.is_missing() || error.is_about_the_app() {
+        if !error.is_missing_in_app() {
             return Err(error);
         }
         return Err(Error::unsupported("this command"));
@@ -174,7 +163,8 @@ pub(crate) async fn change_json(
     let mut is_reported = false;
     for _ in 0..ATTEMPTS {
         wait_for_others(controller, app, &mut is_reported, context).await?;
-        let mut release: Lossless<Release> = current_as(controller, app).await?.unwrap_or_default();
+        let mut release: Lossless<Release> =
+            optional_in_app(controller.app_release_as(app).await)?.unwrap_or_default();
         let base = release.value.id.clone();
         edit(&mut release)?;
         let new = &mut release.value;

@@ -137,6 +137,11 @@ impl Error {
         error.missing_kind().map_or_else(has_text, |kind| kind == "app")
     }
 
+    /// Whether the controller lacks an object of the app or the endpoint, rather than the app.
+    pub(crate) fn is_missing_in_app(&self) -> bool {
+        self.is_missing() && !self.is_about_the_app()
+    }
+
     pub fn status(&self) -> u8 {
         if let Self::Status(status) | Self::Ended { status, .. } = self.without_hints() {
             return *status;

@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 /// Older controllers know only the cluster key.
 async fn on_app(controller: &Controller, app: &str) -> Result<Role> {
     match controller.role_on_app(app).await.map_err(Error::from) {
-        Err(error) if error.is_missing() && !error.is_about_the_app() => Ok(Role::ClusterAdmin),
+        Err(error) if error.is_missing_in_app() => Ok(Role::ClusterAdmin),
         role => role,
     }
 }

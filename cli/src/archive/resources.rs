@@ -11,9 +11,10 @@ use serde::{Deserialize, Serialize};
 use super::{Parts, RELEASE};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::database::postgres::{Database, run_dump};
 use crate::database::resource::{explain_unknown_provider, provider_id, provision, required_id};
 use crate::database::transfer::{self, Input};
-use crate::database::{ENGINES, Engine, POSTGRES, postgres};
+use crate::database::{ENGINES, Engine, POSTGRES};
 use crate::error::{Error, Result};
 
 const LIST: &str = "resources.json";
@@ -87,7 +88,8 @@ pub(crate) async fn export(
         let file = parts.add(&dump);
         known.push(env.clone());
         if provider == POSTGRES.provider {
-            postgres::dump_to((controller, app), &env, file, quiet, context).await?;
+            let database = Database::from_vars(controller, app, &env).await?;
+            run_dump((controller, app), &database, "custom", Some(file), quiet, context).await?;
         } else {
             let database = (provider.as_str(), required_id(&resource)?);
             transfer::dump(controller, database, Some(&file), quiet, context).await?;
@@ -167,15 +169,7 @@ impl Resources {
                 Some(file) => {
                     let database = (provider.as_str(), required_id(&resource)?);
                     let input = Input::open(Some(file), context).await?;
-                    if provider == POSTGRES.provider {
-                        // Unlike a replacement, this fails if any object of the dump cannot be created.
-                        transfer::restore_in_place(
-                            controller, database, input, false, quiet, context,
-                        )
-                        .await?;
-                    } else {
-                        transfer::restore(controller, database, input, quiet, context).await?;
-                    }
+                    transfer::restore(controller, database, input, false, quiet, context).await?;
                 }
                 None => context.stderr(format!(
                     "warning: the archive has no {provider} data, so the new database is empty"

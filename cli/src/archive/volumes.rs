@@ -48,9 +48,7 @@ pub(crate) async fn export(
                     Err(error) => saved.error = Some(error.description()),
                 }
             }
-            saved
-                .describe_warnings()
-                .try_for_each(|text| context.stderr(format!("warning: {text}")))?;
+            context.warn(saved.describe_warnings())?;
             match &saved.error {
                 Some(error) => {
                     set.note_failure(&id);

@@ -45,3 +45,10 @@ pub(crate) struct WithJson<A: Subcommand> {
     #[command(subcommand)]
     pub(crate) action: Option<A>,
 }
+
+// The arguments of a command that has no other option.
+#[derive(Debug, clap::Args)]
+pub(crate) struct Json {
+    #[arg(long)]
+    pub(crate) json: bool,
+}

@@ -10,7 +10,7 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::age;
 
 /// Show firing alerts, and send alerts to a webhook, Slack, Discord or email
 #[derive(Debug, clap::Parser)]
@@ -98,11 +98,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::Add(add) => {
             let new = read_channel(add, context)?;
             let channel = controller.add_alert_channel(app, &new).await.map_err(failed)?;
-            if args.json {
-                return context.json(&channel);
-            }
-            let AlertChannel { id, kind, .. } = channel;
-            context.stderr(format!("Added {kind} channel {id}. Try it with `{prefix} test`."))
+            let AlertChannel { id, kind, .. } = &channel;
+            let text = format!("Added {kind} channel {id}. Try it with `{prefix} test`.");
+            context.report(args.json, &channel, &text)
         }
         Action::Update { deployments, no_deployments: _, channel } => {
             let updated = controller
@@ -112,12 +110,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 None if error.is_not_found() => needs_update("alert update"),
                 Some(_) | None => failed(error),
             })?;
-            if args.json {
-                return context.json(&channel);
-            }
             let messages =
                 if deployments { "alerts and successful deployments" } else { "only alerts" };
-            context.stderr(format!("Channel {} gets {messages}.", channel.id))
+            context.report(args.json, &channel, &format!("Channel {} gets {messages}.", channel.id))
         }
         Action::Test { channel } => send_tests(&controller, app, channel, &prefix, context).await,
         Action::Remove { channel } => {
@@ -190,7 +185,6 @@ fn print(
     prefix: &str,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let now = chrono::Utc::now();
     if let Some(channels @ [_, ..]) = channels {
         let header = ["ID", "TYPE", "DESTINATION", "LAST SENT", "QUEUED", "DROPPED", "LAST ERROR"];
         let mut table = Table::with_header(&header);
@@ -203,7 +197,7 @@ fn print(
                 channel.id.clone(),
                 channel.kind.to_string(),
                 destination + if channel.deployments { " (with deployments)" } else { "" },
-                channel.last_sent_at.map_or("never".to_owned(), |at| ago(Some(at.0), now)),
+                channel.last_sent_at.map_or("never".to_owned(), age),
                 channel.queued.to_string(),
                 channel.dropped.to_string(),
                 channel.last_error.clone().unwrap_or_default(),
@@ -214,7 +208,7 @@ fn print(
     for alert in alerts {
         let [summary, cause, command] =
             [&alert.summary, &alert.cause, &alert.command].map(|text| printable_line(text));
-        let since = ago(Some(alert.started_at.0), now).to_lowercase();
+        let since = age(alert.started_at).to_lowercase();
         context.stdout(format!(
             "FIRING {summary} (started {since})\n  cause: {cause}\n  next:  {command}"
         ))?;

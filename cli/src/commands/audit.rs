@@ -1,7 +1,6 @@
 //! `flynn audit`: lists and verifies the audit log.
 
 use controller_api::{AuditEntry, AuditFilter};
-use kit_terminal::Table;
 use serde_json::Value;
 
 use crate::context::Context;
@@ -55,19 +54,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             break;
         }
     }
-    if args.json {
-        return context.json(&entries);
-    }
-    let mut table =
-        Table::with_header(&["ID", "TIME", "ACTOR", "APP", "ACTION", "OUTCOME", "DETAIL"]);
-    for entry in entries {
+    let header = ["ID", "TIME", "ACTOR", "APP", "ACTION", "OUTCOME", "DETAIL"];
+    context.list(args.json, entries, header, |entry| {
         let (id, detail) = (entry.id.to_string(), detail(&entry));
         let time = entry.created_at.0.format("%Y-%m-%dT%H:%M:%SZ").to_string();
-        let cells = [id, time, entry.actor, entry.app, entry.action, entry.outcome, detail];
         // Other users choose these texts, which must not reach the terminal as control sequences.
-        table.row(cells);
-    }
-    context.table(&table)
+        [id, time, entry.actor, entry.app, entry.action, entry.outcome, detail]
+    })
 }
 
 /// The notes of an entry, or its request if it has none.

@@ -7,13 +7,12 @@ use controller_api::{
     RestoreSetting, StoredBackup, Timestamp,
 };
 use kit_ids::OperationId;
-use kit_terminal::Table;
 
 use crate::compose::normal_name;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::{age, precise_time};
 
 /// List the backups of an app or compose project, and restore from them
 ///
@@ -135,64 +134,45 @@ fn source(project: Option<&str>, context: &Context<'_>) -> Result<(RestoreKind, 
 }
 
 fn list_backups(backups: &[StoredBackup], json: bool, context: &mut Context<'_>) -> Result<()> {
-    if json {
-        return context.json(&backups);
-    }
-    let mut table = Table::with_header(&["TIME", "NAME", "TEAM", "STATE", "ENCRYPTED"]);
-    for backup in backups {
+    context.list(json, backups, ["TIME", "NAME", "TEAM", "STATE", "ENCRYPTED"], |backup| {
         let encrypted = match (backup.is_encrypted, backup.needs_identity) {
             (false, _) => "no",
             (true, false) => "yes",
             (true, true) => "yes, needs --identity",
         };
-        table.row([
-            time(backup.time),
+        [
+            precise_time(backup.time),
             format!("{}{}", backup.name, if backup.is_deleted { " (deleted)" } else { "" }),
             backup.team.clone().unwrap_or_else(|| "-".to_owned()),
             if backup.is_complete { "complete" } else { "incomplete" }.to_owned(),
             encrypted.to_owned(),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }
 
 fn list_deleted(deleted: Vec<DeletedSource>, json: bool, context: &mut Context<'_>) -> Result<()> {
-    if json {
-        return context.json(&deleted);
-    }
-    let mut table = Table::with_header(&["NAME", "KIND", "TEAM", "DELETED"]);
-    for DeletedSource { kind, name, team, deleted_at } in deleted {
-        table.row([
-            name,
-            kind.to_string(),
-            team.unwrap_or_else(|| "-".to_owned()),
-            time(deleted_at),
-        ]);
-    }
-    context.table(&table)
+    let header = ["NAME", "KIND", "TEAM", "DELETED"];
+    context.list(json, deleted, header, |DeletedSource { kind, name, team, deleted_at }| {
+        [name, kind.to_string(), team.unwrap_or_else(|| "-".to_owned()), precise_time(deleted_at)]
+    })
 }
 
 fn list_restores(restores: Vec<Restore>, json: bool, context: &mut Context<'_>) -> Result<()> {
-    if json {
-        return context.json(&restores);
-    }
     let header =
         ["ID", "SOURCE", "TARGET", "DATA", "BACKUP", "STATUS", "STARTED", "AUTHOR", "ERROR"];
-    let mut table = Table::with_header(&header);
-    for restore in restores {
-        table.row([
+    context.list(json, restores, header, |restore| {
+        [
             restore.id.to_string(),
             restore.source,
             format!("{} ({})", restore.target, if restore.replace { "replace" } else { "copy" }),
             if restore.only.is_empty() { "all".to_owned() } else { restore.only.join(",") },
-            time(restore.from),
+            precise_time(restore.from),
             restore.status.to_string(),
-            ago(Some(restore.created_at.0), Utc::now()),
+            age(restore.created_at),
             restore.author,
             restore.error.unwrap_or_default().lines().next().unwrap_or_default().to_owned(),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }
 
 async fn restore(
@@ -245,10 +225,11 @@ async fn confirm(
     let backups = controller.stored_backups(*kind, source).await.map_err(failed)?;
     let found = backups.iter().find(|backup| from.is_none_or(|from| backup.time <= from));
     let backup = found.ok_or_else(|| match backups.last() {
-        Some(oldest) => {
-            Error::msg(format!("the oldest backup of {source} is from {}", time(oldest.time)))
-                .hint("pass that time or a later one to --from")
-        }
+        Some(oldest) => Error::msg(format!(
+            "the oldest backup of {source} is from {}",
+            precise_time(oldest.time)
+        ))
+        .hint("pass that time or a later one to --from"),
         None => no_backups(*kind, source),
     })?;
     let data = match only.is_empty() {
@@ -259,7 +240,7 @@ async fn confirm(
         "This replaces {data} of the {kind} {source} with the backup that started at {}, and restarts its jobs.\n\
          The backup can contain changes from after its start. To check its data first, omit --replace.\n\
          Later writes remain only in the replaced databases and volumes, which stay restorable for a limited time.",
-        time(backup.time)
+        precise_time(backup.time)
     ))?;
     match context.confirm("Continue?")? {
         true => Ok(backup.time),
@@ -298,13 +279,8 @@ async fn follow(
     let copy = if source == target { String::new() } else { format!(" as {target}") };
     context.stdout(format!(
         "Restored {data}the {kind} {source}{copy} from the backup of {}.",
-        time(from)
+        precise_time(from)
     ))
-}
-
-/// A time in a form that `--from` accepts.
-fn time(time: Timestamp) -> String {
-    time.0.format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 fn failed(error: ClientError) -> Error {

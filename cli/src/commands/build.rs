@@ -1,13 +1,11 @@
 //! `flynn build`: lists, follows and cancels the builds that the cluster runs without a terminal.
 
 use controller_api::{Build, DeployKey};
-use kit_terminal::Table;
 
-use crate::connection::Controller;
 use crate::context::Context;
 use crate::deploy::build::{failed, follow};
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::age;
 
 /// List, follow and cancel builds from git URLs, images and archives
 #[derive(Debug, clap::Parser)]
@@ -43,7 +41,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match (args.action, args.build) {
         (None, None) => {
             let builds = controller.builds(&app).await.map_err(failed)?;
-            if args.json { context.json(&builds) } else { list(&builds, context) }
+            list(&builds, args.json, context)
         }
         (None, Some(id)) => {
             let build = controller.build(&app, &id).await.map_err(failed)?;
@@ -55,13 +53,17 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         (Some(Action::Cancel { build }), None) => {
             let build = controller.cancel_build(&app, &build).await.map_err(failed)?;
-            if args.json {
-                return context.json(&build);
-            }
-            context.stderr(format!("Canceled build {}.", build.number))
+            context.report(args.json, &build, &format!("Canceled build {}.", build.number))
         }
         (Some(Action::ClearCache), None) => {
-            clear_cache(&controller, &app, args.json, context).await
+            let cleared = controller.clear_build_cache(&app).await;
+            let cleared =
+                cleared.map_err(|error| Error::requiring("clearing build caches", error))?;
+            let text = match cleared.existed {
+                true => format!("Cleared the build cache of {app}."),
+                false => format!("{app} has no build cache."),
+            };
+            context.report(args.json, &cleared, &text)
         }
         (Some(Action::Key { replace }), None) => {
             let key = match replace {
@@ -77,34 +79,17 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-async fn clear_cache(
-    controller: &Controller,
-    app: &str,
-    json: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let cleared = controller.clear_build_cache(app).await;
-    let cleared = cleared.map_err(|error| Error::requiring("clearing build caches", error))?;
-    match cleared.existed {
-        _ if json => context.json(&cleared),
-        true => context.stderr(format!("Cleared the build cache of {app}.")),
-        false => context.stderr(format!("{app} has no build cache.")),
-    }
-}
-
-fn list(builds: &[Build], context: &mut Context<'_>) -> Result<()> {
+fn list(builds: &[Build], json: bool, context: &mut Context<'_>) -> Result<()> {
     let header = ["BUILD", "STATE", "SOURCE", "COMMIT", "MESSAGE", "REQUESTED BY", "CREATED"];
-    let (mut table, now) = (Table::with_header(&header), chrono::Utc::now());
-    for build in builds {
-        table.row([
+    context.list(json, builds, header, |build| {
+        [
             build.number.to_string(),
             build.state.to_string(),
             build.source.clone(),
             format!("{:.7}", build.commit),
             format!("{:.50}", build.message),
             build.requested_by.clone(),
-            ago(Some(build.created_at.0), now),
-        ]);
-    }
-    context.table(&table)
+            age(build.created_at),
+        ]
+    })
 }

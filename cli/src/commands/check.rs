@@ -171,9 +171,6 @@ async fn set_command(set: SetArgs, context: &mut Context<'_>) -> Result<()> {
 
 /// `None` if the check is disabled.
 fn describe_command(check: &CommandCheck) -> Option<String> {
-    let time = |name, time: controller_api::Nanoseconds| {
-        (time.0 > 0).then(|| format!("{name} {}", go_duration(time.duration())))
-    };
     let parts = [
         Some(match check.command.as_slice() {
             [] => "the image's HEALTHCHECK".to_owned(),
@@ -219,11 +216,15 @@ fn describe(check: &HealthCheck) -> String {
         }),
         (check.status != 0).then(|| format!("status {}", check.status)),
         (!check.expect_text.is_empty()).then(|| format!("match {:?}", check.expect_text)),
-        (check.interval.0 > 0)
-            .then(|| format!("interval {}", go_duration(check.interval.duration()))),
-        (check.timeout.0 > 0).then(|| format!("timeout {}", go_duration(check.timeout.duration()))),
+        time("interval", check.interval),
+        time("timeout", check.timeout),
         (check.threshold != 0).then(|| format!("threshold {}", check.threshold)),
         check.startup_only.then(|| "only at startup".to_owned()),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Describes a time that is set.
+fn time(name: &str, time: controller_api::Nanoseconds) -> Option<String> {
+    (time.0 > 0).then(|| format!("{name} {}", go_duration(time.duration())))
 }

@@ -14,6 +14,7 @@ mod wildcard;
 
 use kit_terminal::Table;
 
+use crate::arguments::options::Json;
 use crate::context::Context;
 use crate::error::Result;
 use crate::git::setup::unconfigure_git;
@@ -53,12 +54,12 @@ enum Action {
     /// Show where code and images are stored, or move them between the database and an S3 bucket
     Blobs(blobs::Args),
     /// List the hosts with their state, version and reservations
-    Hosts(doctor::Args),
+    Hosts(Json),
     /// Diagnose cluster problems and suggest commands to fix them
     ///
     /// Runs the checks of `flynn-host doctor` through the controller, and changes nothing. The exit status is 1 for
     /// critical findings and warnings.
-    Doctor(doctor::Args),
+    Doctor(Json),
     /// Show or release the hold of a cluster that was restored with --hold
     Hold(hold::Args),
     /// Show, rotate, disable or enable the cluster key

@@ -16,6 +16,7 @@ use controller_api::{
 
 use self::project::{FileArgs, Location};
 
+use crate::arguments::options::Json;
 use crate::compose::apply::{Change, ConsentArgs, Deletion, RunArgs};
 use crate::compose::{PlacementArgs, UpdateArgs};
 use crate::context::Context;
@@ -40,30 +41,7 @@ pub(crate) struct Args {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Create or update the project's services, after showing the plan
-    Up {
-        #[command(flatten)]
-        source: SourceArgs,
-        #[command(flatten)]
-        update: UpdateArgs,
-        #[command(flatten)]
-        run: RunArgs,
-        /// Repository that the cluster fetches and deploys, optionally with a branch, tag or commit
-        /// after #. With -, stdin has the URL
-        #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate", "overwrite", "allow_detach"])]
-        git: Option<String>,
-        #[command(flatten)]
-        selection: SelectionArgs,
-        /// Afterwards, restart the services that have not changed
-        #[arg(long, conflicts_with = "detach")]
-        force_recreate: bool,
-        #[arg(long, conflicts_with_all = ["git", "detach", "force_recreate"])]
-        dry_run: bool,
-        /// Print the plan as JSON
-        #[arg(long, requires = "dry_run")]
-        json: bool,
-        #[command(flatten)]
-        _docker: DockerArgs,
-    },
+    Up(UpArgs),
     /// Show what `up` would change
     #[command(hide = true)]
     Plan {
@@ -85,7 +63,7 @@ enum Action {
         remote: String,
     },
     /// List the project's services
-    Ps(status::JsonArg),
+    Ps(Json),
     /// Show the logs of the project's services
     Logs {
         /// Services to show (default: all)
@@ -148,7 +126,7 @@ enum Action {
         run: RunArgs,
     },
     /// List the project's revisions
-    History(status::JsonArg),
+    History(Json),
     /// Print the compose file, or another file, that the project was deployed from
     Source(source::SourceArgs),
     /// Show how the files of two revisions differ
@@ -164,8 +142,39 @@ enum Action {
         #[arg(long)]
         deleted: bool,
         #[command(flatten)]
-        format: status::JsonArg,
+        format: Json,
     },
+}
+
+#[derive(Debug, clap::Args)]
+struct UpArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    update: UpdateArgs,
+    #[command(flatten)]
+    run: RunArgs,
+    /// Repository that the cluster fetches and deploys, optionally with a branch, tag or commit
+    /// after #. With -, stdin has the URL
+    #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate", "overwrite", "allow_detach"])]
+    git: Option<String>,
+    #[command(flatten)]
+    selection: SelectionArgs,
+    /// Afterwards, restart the services that have not changed
+    #[arg(long, conflicts_with = "detach")]
+    force_recreate: bool,
+    #[arg(long, conflicts_with_all = ["git", "detach", "force_recreate"])]
+    dry_run: bool,
+    /// Print the plan as JSON
+    #[arg(long, requires = "dry_run")]
+    json: bool,
+    // Scripts pass these options of Docker's `up` routinely.
+    /// No effect: an image is built whenever its context has changed
+    #[arg(long)]
+    build: bool,
+    /// No effect: without --detach, the command waits until the services are up
+    #[arg(long)]
+    wait: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -184,17 +193,6 @@ impl SelectionArgs {
         Some(ComposeSelection { services, no_deps, goal: None })
             .filter(|it| !it.services.is_empty())
     }
-}
-
-/// Options of Docker's `up` that scripts pass routinely.
-#[derive(Debug, clap::Args)]
-struct DockerArgs {
-    /// No effect: an image is built whenever its context has changed
-    #[arg(long)]
-    build: bool,
-    /// No effect: without --detach, the command waits until the services are up
-    #[arg(long)]
-    wait: bool,
 }
 
 /// What a project is deployed from.
@@ -223,71 +221,40 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let environment = context.environment;
     let name = project::given_name(project_name.as_deref(), environment)?;
     let locate = |source| Location::find(source, name.clone(), environment);
+    let local = || locate(files.clone().add_to(ComposeSource::default()));
     let current = || match &name {
         Some(name) => Ok(name.clone()),
-        None => locate(files.clone().add_to(ComposeSource::default()))
+        None => local()
             .map(|location| location.name)
             .map_err(|error| error.hint("select a deployed project with -p <project>")),
     };
     match action {
-        Action::Up { source, git: Some(url), run, .. } => {
-            git::up(name, source.into_source(files), &url, &run, context).await
-        }
-        Action::Up {
-            source,
-            update,
-            run,
-            git: None,
-            dry_run: false,
-            selection,
-            force_recreate,
-            ..
-        } => {
-            let location = locate(source.into_source(files))?;
-            let (project, change) = (location.name.clone(), location.read(&update, environment)?);
-            let mut change = change.select(selection.into_selection());
-            let unchanged =
-                if force_recreate { change.unchanged(context).await? } else { Vec::new() };
-            change.apply(&run, context).await?;
-            if unchanged.is_empty() {
-                Ok(())
-            } else {
-                jobs::restart(&project, &unchanged, context).await
-            }
-        }
-        Action::Up { source, update, selection, json, dry_run: true, .. }
-        | Action::Plan { source, update, selection, json } => {
+        Action::Up(args) => up(args, name, files, context).await,
+        Action::Plan { source, update, selection, json } => {
             let change = locate(source.into_source(files))?.read(&update, environment)?;
             change.select(selection.into_selection()).show(json, context).await
         }
         Action::Run(args) => {
-            let location = locate(files.add_to(ComposeSource::default()))?;
-            Box::pin(jobs::run(location.read(&UpdateArgs::default(), environment)?, args, context))
-                .await
+            let change = local()?.read(&UpdateArgs::default(), environment)?;
+            Box::pin(jobs::run(change, args, context)).await
         }
         Action::Exec(args) => jobs::exec(&current()?, args, context).await,
         Action::Restart { services } => jobs::restart(&current()?, &services, context).await,
         Action::Stop { services } => {
             let selection =
                 ComposeSelection { services: services.into_iter().collect(), ..Default::default() };
-            let change = Change::new(
-                current()?,
-                ComposeRequest::new(ComposeAction::Down),
-                Deletion::Nothing,
-            );
+            let request = ComposeRequest::new(ComposeAction::Down);
+            let change = Change::new(current()?, request, Deletion::Nothing);
             change.select(Some(selection)).apply_quietly(context).await.map(drop)
         }
         Action::Pull { services } => {
             let update = UpdateArgs { pull: Some("always".to_owned()), ..UpdateArgs::default() };
-            let change =
-                locate(files.add_to(ComposeSource::default()))?.read(&update, environment)?;
+            let change = local()?.read(&update, environment)?;
             let (services, goal) = (services.into_iter().collect(), Some(ComposeGoal::Images));
             let selection = ComposeSelection { services, no_deps: true, goal };
             change.select(Some(selection)).apply_quietly(context).await.map(drop)
         }
-        Action::Config(args) => {
-            config::run(&locate(files.add_to(ComposeSource::default()))?, &args, context)
-        }
+        Action::Config(args) => config::run(&local()?, &args, context),
         Action::Link { source, remote } => {
             let source = source.into_source(files);
             let name = name.clone().map_or_else(|| locate(source.clone()).map(|it| it.name), Ok)?;
@@ -320,6 +287,28 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::Restore(args) => restore::run(current, &args, context).await,
         Action::Export(args) => Box::pin(export::run(&current()?, args, context)).await,
     }
+}
+
+async fn up(
+    args: UpArgs,
+    name: Option<String>,
+    files: FileArgs,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let source = args.source.into_source(files);
+    if let Some(url) = &args.git {
+        return git::up(name, source, url, &args.run, context).await;
+    }
+    let location = Location::find(source, name, context.environment)?;
+    let project = location.name.clone();
+    let change = location.read(&args.update, context.environment)?;
+    let mut change = change.select(args.selection.into_selection());
+    if args.dry_run {
+        return change.show(args.json, context).await;
+    }
+    let unchanged = if args.force_recreate { change.unchanged(context).await? } else { Vec::new() };
+    change.apply(&args.run, context).await?;
+    if unchanged.is_empty() { Ok(()) } else { jobs::restart(&project, &unchanged, context).await }
 }
 
 fn parse_domain(text: &str) -> Result<ComposeDomain, String> {

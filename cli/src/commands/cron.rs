@@ -4,11 +4,11 @@ mod list;
 
 use controller_api::{Concurrency, NewSchedule, Schedule, short_id};
 
-use crate::account::time;
 use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::job::wait::{failed, parse_time_limit, wait_for};
+use crate::render::time;
 use crate::words::needs_shell;
 use crate::{app, limits};
 
@@ -71,11 +71,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (verb, changed) = match args.action.unwrap_or(Action::List) {
         Action::List => {
             let all = controller.schedules(&app).await.map_err(failed)?;
-            return if args.json { context.json(&all) } else { list::schedules(&all, context) };
+            return list::schedules(&all, args.json, context);
         }
         Action::History { schedule } => {
             let runs = controller.runs(&app, schedule.as_deref()).await.map_err(failed)?;
-            return if args.json { context.json(&runs) } else { list::runs(&runs, context) };
+            return list::runs(&runs, args.json, context);
         }
         Action::Output { run } => {
             let output = controller.run_output(&app, &run).await.map_err(failed)?;
@@ -112,13 +112,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if verb == "Added" {
         app::warn_if_not_shared(&controller, &app, "the schedule", context).await?;
     }
-    if args.json {
-        return context.json(&changed);
-    }
-    let Schedule { id, next_run_at, .. } = changed;
+    let Schedule { id, next_run_at, .. } = &changed;
     let next = next_run_at.filter(|_| verb != "Removed");
     let next = next.map(|at| format!(" Its next run is at {}.", time(at)));
-    context.stderr(format!("{verb} schedule {}.{}", short_id(&id), next.unwrap_or_default()))
+    let text = format!("{verb} schedule {}.{}", short_id(id), next.unwrap_or_default());
+    context.report(args.json, &changed, &text)
 }
 
 fn read(add: Add, context: &mut Context<'_>) -> Result<NewSchedule> {

@@ -3,12 +3,12 @@
 use controller_api::REASON_ADMIN_EXISTS;
 use kit_http::ApiError;
 
-use crate::account::time;
 use crate::browser::print_and_open;
 use crate::connection::is_missing;
 use crate::context::Context;
 use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
+use crate::render::time;
 
 /// Open the cluster's dashboard in a browser
 ///

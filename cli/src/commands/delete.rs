@@ -5,8 +5,8 @@ use std::time::Duration;
 use controller_api::{AppDeletion, AppDeletionEvent, AppInfo, EventFilter, EventType};
 use tokio::time::Instant;
 
-use crate::app::{self, describe_resource, describe_volume};
-use crate::connection::{Controller, Events, connect, optional};
+use crate::app::{describe_resource, describe_volume};
+use crate::connection::{Controller, Events, connect, optional, optional_in_app};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -40,7 +40,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    if let Some(info) = app::summary(&controller, &app).await? {
+    if let Some(info) = optional_in_app(controller.app_info(&app).await)? {
         // Older clusters have no previews.
         let previews = optional(controller.previews(&app).await)?.unwrap_or_default();
         let previews: Vec<_> = previews.into_iter().filter_map(|preview| preview.app).collect();

@@ -6,7 +6,7 @@ use kit_terminal::printable_line;
 use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::age;
 
 pub(crate) type Args = WithJson<Action>;
 
@@ -52,9 +52,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn show(hook: &DeployHook, app: &str, context: &mut Context<'_>) -> Result<()> {
-    let (now, creator) = (chrono::Utc::now(), printable_line(&hook.created_by));
-    let used = hook.last_used_at.map_or("never".to_owned(), |at| ago(Some(at.0), now));
-    let created = ago(Some(hook.created_at.0), now);
+    let creator = printable_line(&hook.created_by);
+    let used = hook.last_used_at.map_or("never".to_owned(), age);
+    let created = age(hook.created_at);
     context
         .stdout(format!("Deploys as:  {creator}\nCreated:     {created}\nLast used:   {used}"))?;
     if hook.enabled {

@@ -5,7 +5,7 @@ use controller_api::{App, AppUpdate, META_DEPLOY_BATCH_SIZE, Strategy};
 use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{self, ago};
+use crate::render::{self, age};
 
 pub(crate) type Args = WithJson<Action>;
 
@@ -81,14 +81,13 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let header =
         ["ID", "STATUS", "CREATED", "FINISHED", "RELEASE", "KIND", "REQUESTS", "5XX", "INCOMPLETE"];
     let columns = header.map(|title| (title, title != "ID" || !context.is_terminal()));
-    let now = chrono::Utc::now();
     let rows = deployments.into_iter().map(|deployment| {
         let release = releases.iter().find(|release| release.id == deployment.new_release);
         [
             deployment.id.map(|id| id.to_string()).unwrap_or_default(),
             deployment.status.map(|status| status.to_string()).unwrap_or_default(),
-            ago(deployment.created_at.map(|at| at.0), now),
-            ago(deployment.finished_at.map(|at| at.0), now),
+            age(deployment.created_at),
+            age(deployment.finished_at),
             release.map_or_else(|| "deleted".to_owned(), controller_api::Release::label),
             if deployment.restart.is_some() { "restart" } else { "deploy" }.to_owned(),
             deployment.requests.map(|requests| requests.total.to_string()).unwrap_or_default(),

@@ -20,13 +20,7 @@ const USER: &str = "user";
 
 /// Deploy images from the local Docker or Podman
 #[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Args {
     /// Deploy an image (flynn deploy --image also starts it)
     Push {
         /// Image name, as listed by docker images
@@ -44,11 +38,11 @@ enum Action {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    match args.action {
-        Action::Push { image } => push(&image, context).await,
-        Action::Login => login(context),
-        Action::Logout => logout(context),
-        Action::SetPushUrl { url } => set_push_url(url, context),
+    match args {
+        Args::Push { image } => push(&image, context).await,
+        Args::Login => login(context),
+        Args::Logout => logout(context),
+        Args::SetPushUrl { url } => set_push_url(url, context),
     }
 }
 

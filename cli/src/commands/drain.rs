@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::requests::drain_failed;
 use crate::error::{Error, Result};
 use crate::receiver::read_url_and_headers;
-use crate::render::ago;
+use crate::render::age;
 
 /// Send the app's log lines to a syslog server or a logging service
 #[derive(Debug, clap::Parser)]
@@ -76,10 +76,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             let drains = controller.drains(app).await.map_err(drain_failed)?;
             let id = &select(&drains, &drain)?.id;
             let removed = controller.delete_drain(app, id).await.map_err(drain_failed)?;
-            if args.json {
-                return context.json(&removed);
-            }
-            context.stderr(format!("Removed drain {id} to {}.", removed.url))
+            context.report(args.json, &removed, &format!("Removed drain {id} to {}.", removed.url))
         }
     }
 }
@@ -106,7 +103,7 @@ fn select<'a>(drains: &'a [Drain], name: &str) -> Result<&'a Drain> {
 
 fn list(drains: &[Drain], context: &mut Context<'_>) -> Result<()> {
     let header = ["ID", "URL", "FORMAT", "STATE", "SENT", "LAG", "DROPPED", "LAST ERROR"];
-    let (mut table, now) = (Table::with_header(&header), chrono::Utc::now());
+    let mut table = Table::with_header(&header);
     for drain in drains {
         let status = &drain.status;
         let state = match (status.failing, drain.warnings.is_empty(), status.sent_lines) {
@@ -120,7 +117,7 @@ fn list(drains: &[Drain], context: &mut Context<'_>) -> Result<()> {
             lines => format!("{lines} ({}s)", status.lag_seconds),
         };
         let error = status.last_error.as_ref().map(|error| {
-            let at = ago(status.last_error_at.map(|at| at.0), now).to_lowercase();
+            let at = age(status.last_error_at).to_lowercase();
             format!("{at}: {}", error.replace(char::is_control, " "))
         });
         table.row([

@@ -11,7 +11,7 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::forge_failed;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::age;
 
 pub(crate) type Args = WithJson<Action>;
 
@@ -237,10 +237,9 @@ fn show(link: &ForgeLink, context: &mut Context<'_>) -> Result<()> {
     if link.deliveries.is_empty() {
         return Ok(());
     }
-    let (now, mut table) =
-        (chrono::Utc::now(), Table::with_header(&["RECEIVED", "EVENT", "OUTCOME", "DETAIL"]));
+    let mut table = Table::with_header(&["RECEIVED", "EVENT", "OUTCOME", "DETAIL"]);
     for delivery in &link.deliveries {
-        let received = ago(Some(delivery.received_at.0), now);
+        let received = age(delivery.received_at);
         table.row([
             received,
             delivery.event.clone(),
@@ -271,18 +270,11 @@ async fn github_apps(
         );
     }
     let apps = controller.github_apps(team).await.map_err(failed)?;
-    if json {
-        return context.json(&apps);
-    }
-    let mut table = Table::with_header(&["ID", "NAME", "CHOOSE REPOSITORIES AT"]);
-    for app in apps {
-        table.row([app.id, app.name, app.install_url]);
-    }
-    context.table(&table)
+    context.list(json, apps, ["ID", "NAME", "CHOOSE REPOSITORIES AT"], |app| {
+        [app.id, app.name, app.install_url]
+    })
 }
 
 fn warn(warnings: &[String], context: &mut Context<'_>) -> Result<()> {
-    warnings
-        .iter()
-        .try_for_each(|warning| context.stderr(format!("warning: {}", printable_line(warning))))
+    context.warn(warnings.iter().map(|warning| printable_line(warning)))
 }

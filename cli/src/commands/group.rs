@@ -65,8 +65,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
     match args.action {
-        None if args.json => context.json(&controller.groups().await?),
-        None => context.print(&listing(&controller.groups().await?)),
+        None => {
+            context.list(args.json, controller.groups().await?, ["NAME", "TEAM", "APPS"], |it| {
+                [it.name, it.team, it.members.len().to_string()]
+            })
+        }
         Some(Action::Show { json: true, group }) => context.json(&controller.group(&group).await?),
         Some(Action::Show { group, .. }) => {
             context.print(&details(&controller.group(&group).await?))
@@ -98,14 +101,6 @@ fn report(
         None => format!("{} is in no group.", app.name),
     })?;
     context.warn(warnings)
-}
-
-fn listing(groups: &[Group]) -> String {
-    let mut table = Table::with_header(&["NAME", "TEAM", "APPS"]);
-    for Group { name, team, members, .. } in groups {
-        table.row([name.clone(), team.clone(), members.len().to_string()]);
-    }
-    table.render()
 }
 
 fn details(group: &Group) -> String {

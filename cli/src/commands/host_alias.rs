@@ -1,7 +1,6 @@
 //! `flynn host-alias`: short names that resolve, for an app's jobs, to the host in a variable.
 
 use controller_api::{HostAliasesChange, host_aliases};
-use kit_terminal::Table;
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
@@ -43,12 +42,5 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let aliases = host_aliases::all(&deploy::current(&controller, &app).await?.unwrap_or_default());
-    if json {
-        return context.json(&aliases);
-    }
-    let mut table = Table::with_header(&["NAME", "VARIABLE"]);
-    for (name, variable) in aliases {
-        table.row([name, variable]);
-    }
-    context.table(&table)
+    context.list(json, aliases, ["NAME", "VARIABLE"], |(name, variable)| [name, variable])
 }

@@ -4,8 +4,8 @@ use controller_api::{AppInfo, Release, ResourceSummary, RouteSummary};
 use kit_terminal::Table;
 use registry_api::META_IMAGE;
 
-use crate::app::{self, describe_resource, describe_volume, summary, web_url};
-use crate::connection::{Controller, connect, optional};
+use crate::app::{self, describe_resource, describe_volume, web_url};
+use crate::connection::{Controller, connect, optional, optional_in_app};
 use crate::context::Context;
 use crate::error::Result;
 use crate::error::requests::needs_update;
@@ -21,7 +21,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    let summary = summary(&controller, &app).await?;
+    // Older controllers have no summary.
+    let summary = optional_in_app(controller.app_info(&app).await)?;
     let is_complete = summary.is_some();
     let info = match summary {
         Some(info) if args.json => return context.json(&info),

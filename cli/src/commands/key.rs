@@ -1,13 +1,12 @@
 //! `flynn key`: the public keys with which you push over SSH.
 
 use controller_api::{SshKey, SshServer};
-use kit_terminal::Table;
 
 use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::deploy::build::failed;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::age;
 
 /// The files in `~/.ssh` of which `flynn key add` takes the first that exists.
 const DEFAULT_FILES: [&str; 3] = ["id_ed25519.pub", "id_ecdsa.pub", "id_rsa.pub"];
@@ -38,7 +37,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action.unwrap_or(Action::List) {
         Action::List => {
             let keys = controller.ssh_keys().await.map_err(failed)?;
-            if args.json { context.json(&keys) } else { list(&keys, context) }
+            let header = ["FINGERPRINT", "COMMENT", "USER", "CREATED", "LAST USED"];
+            context.list(args.json, keys, header, |key| {
+                let used = key.last_used_at.map_or_else(|| "never".to_owned(), age);
+                [key.fingerprint, key.comment, key.user, age(key.created_at), used]
+            })
         }
         Action::Add { file } => {
             let file = file.map_or_else(|| default_file(context), Ok)?;
@@ -58,10 +61,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::Remove { key } => {
             let keys = controller.ssh_keys().await.map_err(failed)?;
             let key = controller.remove_ssh_key(&select(&keys, &key)?.id).await.map_err(failed)?;
-            if args.json {
-                return context.json(&key);
-            }
-            context.stderr(format!("Removed the key {} of {}.", key.fingerprint, key.user))
+            let text = format!("Removed the key {} of {}.", key.fingerprint, key.user);
+            context.report(args.json, &key, &text)
         }
         Action::Host => {
             let server = controller.ssh_server().await.map_err(failed)?;
@@ -122,19 +123,4 @@ fn print_host(server: &SshServer, context: &mut Context<'_>) -> Result<()> {
         Some((host, port)) => context.stdout(format!("[{host}]:{port} {}", server.public_key))?,
     }
     context.stderr(format!("Fingerprint: {}", server.fingerprint))
-}
-
-fn list(keys: &[SshKey], context: &mut Context<'_>) -> Result<()> {
-    let header = ["FINGERPRINT", "COMMENT", "USER", "CREATED", "LAST USED"];
-    let (mut table, now) = (Table::with_header(&header), chrono::Utc::now());
-    for key in keys {
-        table.row([
-            key.fingerprint.clone(),
-            key.comment.clone(),
-            key.user.clone(),
-            ago(Some(key.created_at.0), now),
-            key.last_used_at.map_or_else(|| "never".to_owned(), |at| ago(Some(at.0), now)),
-        ]);
-    }
-    context.table(&table)
 }

@@ -1,7 +1,5 @@
 //! `flynn meta`: an app's key-value metadata. The platform interprets some keys.
 
-use kit_terminal::Table;
-
 use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
@@ -33,14 +31,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, name) = context.controller_and_app()?;
     let mut meta = controller.app(&name).await?.meta;
     match args.action {
-        None if args.json => return context.json(&meta),
-        None => {
-            let mut table = Table::with_header(&["KEY", "VALUE"]);
-            for (key, value) in meta {
-                table.row([key, value]);
-            }
-            return context.table(&table);
-        }
+        None => return context.list(args.json, meta, ["KEY", "VALUE"], Into::into),
         Some(Action::Set { vars }) => {
             for text in &vars {
                 let (key, value) = parse_variable(text)?;

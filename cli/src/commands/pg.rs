@@ -6,10 +6,11 @@ mod fork;
 use std::path::PathBuf;
 
 use crate::context::Context;
+use crate::database::activity::avoid_connection_limit;
 use crate::database::postgres::{Database, PROVIDER, run_dump};
 use crate::database::resource::required_id;
 use crate::database::transfer::{self, Input};
-use crate::database::{self, POSTGRES, credentials};
+use crate::database::{self, POSTGRES, Selection, credentials};
 use crate::error::Result;
 
 pub(crate) type Args = database::Args<Action>;
@@ -21,14 +22,8 @@ pub(crate) enum Action {
     Tool(Tool),
     #[command(flatten)]
     Common(database::Common),
-    #[command(flatten)]
-    Activity(database::activity::PostgresActivity),
     /// Attach a new database with a copy of another app's data
     Fork(fork::Args),
-    /// Move the database to another server or major version
-    ///
-    /// By default it goes to its team's server. It is unavailable while it is copied and verified, and keeps its
-    /// credentials. After a failure it stays where it was.
     Move(database::moves::Move),
     /// Manage the password of the app's database
     #[command(subcommand)]
@@ -78,17 +73,14 @@ pub(crate) enum Tool {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let db = args.db.as_deref();
+    let db = Selection { engine: &POSTGRES, name: args.db.as_deref() };
     match args.action {
-        Action::Common(action) => action.run(&POSTGRES, db, context).await,
-        Action::Move(args) => database::moves::run(&POSTGRES, args, db, context).await,
-        Action::Activity(action) => action.run(&POSTGRES, db, context).await,
-        Action::Fork(args) => fork::run(args, db, context).await,
-        Action::Credentials(credentials::Action::Rotate(args)) => {
-            credentials::rotate(&POSTGRES, db, args, context).await
-        }
-        Action::Backups(args) => backups::run(args, db, context).await,
-        Action::Tool(tool) => run_tool(tool, db, context).await,
+        Action::Common(action) => action.run(db, context).await,
+        Action::Move(args) => database::moves::run(db, args, context).await,
+        Action::Fork(args) => fork::run(args, db.name, context).await,
+        Action::Credentials(action) => credentials::run(db, action, context).await,
+        Action::Backups(args) => backups::run(args, db.name, context).await,
+        Action::Tool(tool) => run_tool(tool, db.name, context).await,
     }
 }
 
@@ -97,13 +89,13 @@ async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Re
     match tool {
         Tool::Psql { arguments } => {
             let mut database = Database::for_app(&controller, &app, db).await?;
-            database::activity::avoid_connection_limit(&controller, &app, &mut database.env).await;
+            avoid_connection_limit(&POSTGRES, &controller, &app, &mut database.env).await;
             database::run_console(&controller, &app, database.job("psql", &arguments), context)
                 .await
         }
         Tool::Dump { quiet, format, file } => {
             let mut database = Database::for_app(&controller, &app, db).await?;
-            database::activity::avoid_connection_limit(&controller, &app, &mut database.env).await;
+            avoid_connection_limit(&POSTGRES, &controller, &app, &mut database.env).await;
             let output = transfer::output_file(file, format == "plain", context)?;
             run_dump((&controller, &app), &database, &format, output, quiet, context).await
         }
@@ -111,7 +103,7 @@ async fn run_tool(tool: Tool, db: Option<&str>, context: &mut Context<'_>) -> Re
             let input = Input::open(file, context).await?;
             let resource = POSTGRES.resource(&controller, &app, db).await?;
             let database = (PROVIDER, required_id(&resource)?);
-            transfer::restore_in_place(&controller, database, input, clean, quiet, context).await
+            transfer::restore(&controller, database, input, clean, quiet, context).await
         }
     }
 }

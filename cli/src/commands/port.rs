@@ -1,7 +1,5 @@
 //! `flynn port`: lists, adds and removes the ports of process types.
 
-use kit_terminal::Table;
-
 use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::{self, requested};
@@ -79,12 +77,8 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             service: port.service_name().unwrap_or_default(),
         })
     });
-    if json {
-        return context.json(&Vec::from_iter(rows));
-    }
-    let mut table = Table::with_header(&["TYPE", "PORT", "SERVICE"]);
-    for Row { process_type, port, proto, service } in rows {
-        table.row([process_type.to_owned(), format!("{port}/{proto}"), service.to_owned()]);
-    }
-    context.table(&table)
+    context.list(json, Vec::from_iter(rows), ["TYPE", "PORT", "SERVICE"], |row| {
+        let Row { process_type, port, proto, service } = row;
+        [process_type.to_owned(), format!("{port}/{proto}"), service.to_owned()]
+    })
 }

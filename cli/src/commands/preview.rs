@@ -66,10 +66,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Action::Approve { number, commit } => {
             let preview =
                 controller.approve_preview(&app, number, &commit).await.map_err(forge_failed)?;
-            if args.json {
-                return context.json(&preview);
-            }
-            context.stderr(format!("Approved {commit:.7} of pull request {number}. `flynn -a {app} preview` shows its state."))
+            let text = format!(
+                "Approved {commit:.7} of pull request {number}. `flynn -a {app} preview` shows its state."
+            );
+            context.report(args.json, &preview, &text)
         }
         Action::Remove { number } => {
             controller.remove_preview(&app, number).await.map_err(forge_failed)?;

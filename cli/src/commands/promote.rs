@@ -3,8 +3,10 @@
 use controller_api::{Promotion, PromotionEvent};
 use kit_http::SseError;
 
+use crate::connection::optional_in_app;
 use crate::context::{Context, write_all};
 use crate::deploy;
+use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::target::{Target, TargetArgs};
 
@@ -39,12 +41,8 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.connect(&cluster)?;
     deploy::wait_for_others(&controller, &app, &mut false, context).await?;
     let promotion = Promotion { from, release: args.release.unwrap_or_default() };
-    let mut events = match controller.promote(&app, &promotion).await.map_err(Error::from) {
-        Err(error) if error.is_missing() && !error.is_about_the_app() => {
-            return Err(Error::unsupported("`flynn promote`"));
-        }
-        events => events.map_err(Error::plain)?,
-    };
+    let events = optional_in_app(controller.promote(&app, &promotion).await);
+    let mut events = events.map_err(Error::plain)?.ok_or_else(|| needs_update("promote"))?;
     let mut label = String::new();
     let deployment = loop {
         let item = match events.next_item().await {

@@ -1,7 +1,6 @@
 //! `flynn provider`: the services that provision resources such as databases.
 
 use controller_api::Provider;
-use kit_terminal::Table;
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
@@ -29,19 +28,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return context.stderr(format!("Created provider {}.", created.name));
     }
     let providers = controller.providers().await?;
-    if args.json {
-        return context.json(&providers);
-    }
-    if providers.is_empty() {
+    if providers.is_empty() && !args.json {
         return Ok(());
     }
-    let mut table = Table::with_header(&["ID", "NAME", "URL"]);
-    for provider in providers {
-        table.row([
-            provider.id.map(|id| id.to_string()).unwrap_or_default(),
-            provider.name,
-            provider.url,
-        ]);
-    }
-    context.table(&table)
+    context.list(args.json, providers, ["ID", "NAME", "URL"], |provider| {
+        [provider.id.map(|id| id.to_string()).unwrap_or_default(), provider.name, provider.url]
+    })
 }

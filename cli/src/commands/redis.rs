@@ -3,7 +3,7 @@
 mod settings;
 
 use crate::context::Context;
-use crate::database::{self, Console, REDIS};
+use crate::database::{self, Console, REDIS, Selection};
 use crate::error::Result;
 
 pub(crate) type Args = database::Args<Action>;
@@ -23,10 +23,10 @@ pub(crate) enum Action {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let db = args.db.as_deref();
+    let db = Selection { engine: &REDIS, name: args.db.as_deref() };
     match args.action {
-        Action::Console(console) => database::console(&REDIS, console, db, context).await,
+        Action::Console(console) => console.run(db, context).await,
         Action::Settings(args) => settings::run(args, db, context).await,
-        Action::Shared(action) => database::run(&REDIS, action, db, context).await,
+        Action::Shared(action) => action.run(db, context).await,
     }
 }

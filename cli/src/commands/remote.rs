@@ -11,13 +11,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Manage git remotes
 #[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Args {
     /// Add a git remote for the app
     Add {
         /// Name of the remote
@@ -30,7 +24,7 @@ enum Action {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let Action::Add { remote, yes } = args.action;
+    let Args::Add { remote, yes } = args;
     let git = context.environment.git();
     if !git.in_repository() {
         return context.stderr("Must be executed within a git repository.");

@@ -3,7 +3,7 @@
 use controller_api::{AppRename, RouteSummary};
 
 use crate::app;
-use crate::connection::connect;
+use crate::connection::{connect, optional_in_app};
 use crate::context::Context;
 use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
@@ -24,13 +24,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    let renamed = match controller.rename_app(&app, &args.name).await.map_err(Error::from) {
-        Ok(renamed) => renamed,
-        Err(error) if error.is_missing() && !error.is_about_the_app() => {
-            controller.app(&app).await?;
-            return Err(needs_update("rename"));
-        }
-        Err(error) => return Err(error.plain()),
+    let renamed = optional_in_app(controller.rename_app(&app, &args.name).await);
+    let Some(renamed) = renamed.map_err(Error::plain)? else {
+        controller.app(&app).await?;
+        return Err(needs_update("rename"));
     };
     let AppRename { app, old_name: old, added_routes, kept_routes, services, warnings } = &renamed;
     let new = &app.name;

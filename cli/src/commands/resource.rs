@@ -7,7 +7,6 @@ use controller_api::{
     OperationKind, OperationRequest, Resource, Role, ServerOptions, resource_variables as variables,
 };
 use kit_ids::{OperationId, ResourceId};
-use kit_terminal::Table;
 use kit_units::format_size;
 
 use crate::arguments::options::Listing;
@@ -17,7 +16,8 @@ use crate::database::placement::{Placement, Size};
 use crate::database::resource::{explain_unknown_provider, id_of, required_id};
 use crate::database::{moves, operation};
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::{age, time};
+use crate::terminal::{expand_id, is_short_id};
 use crate::{deploy, role};
 
 pub(crate) type Args = Listing<Action>;
@@ -43,18 +43,18 @@ pub(crate) enum Action {
         name: Name,
         /// Use it in place of this resource of the app, in all variables
         #[arg(long, value_name = "resource", conflicts_with = "alias")]
-        replace: Option<ResourceId>,
+        replace: Option<String>,
         /// Name of the provider
         provider: String,
         /// Resource ID, as listed by `flynn resource` for its app
-        resource: ResourceId,
+        resource: String,
     },
     /// Remove a resource's variables from the app, and leave the resource to its other apps
     Detach {
         /// Name of the provider
         provider: String,
         /// Resource ID; required if the app has several
-        resource: Option<ResourceId>,
+        resource: Option<String>,
     },
     /// Remove a resource and its data
     Remove {
@@ -134,6 +134,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             operation::report(&done, "Created", " and release", context)
         }
         Some(Action::Attach { name, replace, provider, resource }) => {
+            let controller = context.controller()?;
+            let resource = resolve(&controller, &provider, &resource).await?;
+            let replace = match replace {
+                Some(id) => Some(resolve(&controller, &provider, &id).await?),
+                None => None,
+            };
             let request =
                 OperationRequest::for_resource(OperationKind::Attach, &provider, &resource);
             let request = OperationRequest { name: name.alias, replace, ..request };
@@ -155,10 +161,20 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 }
 
-async fn detach(provider: &str, id: Option<ResourceId>, context: &mut Context<'_>) -> Result<()> {
+/// The ID that an argument stands for.
+async fn resolve(controller: &Controller, provider: &str, id: &str) -> Result<ResourceId> {
+    if !is_short_id(id) {
+        return id.parse().map_err(|_| Error::msg(format!("invalid resource ID {id:?}")));
+    }
+    let all = controller.provider_resources(provider).await;
+    let all = explain_unknown_provider(controller, provider, all).await?;
+    expand_id("resource", id, all.into_iter().filter_map(|resource| resource.id))
+}
+
+async fn detach(provider: &str, id: Option<String>, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let id = match id {
-        Some(id) => id,
+        Some(id) => resolve(&controller, provider, &id).await?,
         None => required_id(&sole_resource(&controller, &app, provider, "detach").await?)?.clone(),
     };
     let request = OperationRequest::for_resource(OperationKind::Detach, provider, &id);
@@ -176,7 +192,7 @@ async fn remove(
     role::require(&controller, &app, Role::Admin, "removing a resource").await?;
     let resource = match id {
         Some(id) => {
-            let id = id.parse().map_err(|_| Error::msg(format!("invalid resource ID {id:?}")))?;
+            let id = resolve(&controller, provider, &id).await?;
             controller.resource(provider, &id).await?
         }
         None => sole_resource(&controller, &app, provider, "remove").await?,
@@ -252,7 +268,7 @@ async fn print_restore_command(
     else {
         return Ok(());
     };
-    let until = removed.destroyed_at.map(|at| at.0.format(" until %Y-%m-%d %H:%M UTC").to_string());
+    let until = removed.destroyed_at.map(|at| format!(" until {}", time(at)));
     context.stderr(format!(
         "You can restore it{}: flynn -a {app} resource restore {provider} {}",
         until.unwrap_or_default(),
@@ -264,22 +280,16 @@ async fn removed(provider: &str, json: bool, context: &mut Context<'_>) -> Resul
     let controller = context.controller()?;
     let removed = controller.removed_resources(provider).await;
     let removed = explain_unknown_provider(&controller, provider, removed).await?;
-    if json {
-        return context.json(&removed);
-    }
-    let mut table = Table::with_header(&["ID", "APPS", "SIZE", "REMOVED", "KEPT UNTIL"]);
-    let now = chrono::Utc::now();
-    for resource in removed {
-        let until = resource.destroyed_at.map(|at| at.0.format("%Y-%m-%d %H:%M UTC").to_string());
-        table.row([
+    context.list(json, removed, ["ID", "APPS", "SIZE", "REMOVED", "KEPT UNTIL"], |resource| {
+        let until = resource.destroyed_at.map(time);
+        [
             resource.id,
             resource.apps.join(", "),
             format_size(resource.bytes),
-            ago(resource.removed_at.map(|at| at.0), now),
+            age(resource.removed_at),
             until.unwrap_or_default(),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }
 
 /// The app's resource of the provider, if it has exactly one.

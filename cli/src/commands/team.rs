@@ -69,8 +69,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
     match args.action {
-        None if args.json => context.json(&controller.teams().await?),
-        None => context.print(&listing(&controller.teams().await?)),
+        None => {
+            let header = ["NAME", "YOUR ROLE", "APPS", "MEMBERS"];
+            context.list(args.json, controller.teams().await?, header, |team| {
+                let Team { name, role, apps, members, .. } = team;
+                [name, role.to_string(), apps.len().to_string(), members.len().to_string()]
+            })
+        }
         Some(Action::Show { json: true, team }) => context.json(&controller.team(&team).await?),
         Some(Action::Show { team, .. }) => context.print(&details(&controller.team(&team).await?)),
         Some(Action::Create { team }) => {
@@ -124,19 +129,6 @@ async fn warn_of_app_grants(
             "warning: {email} still has a role on {app}. To remove it: flynn -a {app} access remove {email}"
         ))
     })
-}
-
-fn listing(teams: &[Team]) -> String {
-    let mut table = Table::with_header(&["NAME", "YOUR ROLE", "APPS", "MEMBERS"]);
-    for Team { name, role, apps, members, .. } in teams {
-        table.row([
-            name.clone(),
-            role.to_string(),
-            apps.len().to_string(),
-            members.len().to_string(),
-        ]);
-    }
-    table.render()
 }
 
 fn details(team: &Team) -> String {

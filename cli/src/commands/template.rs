@@ -18,13 +18,7 @@ use crate::variables::key_value;
 ///
 /// A deployed template is a compose project: `flynn compose -p PROJECT` manages it.
 #[derive(Debug, clap::Parser)]
-pub(crate) struct Args {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Debug, clap::Subcommand)]
-enum Action {
+pub(crate) enum Args {
     /// List templates
     List {
         /// List only templates whose name or description contains this text
@@ -58,14 +52,14 @@ enum Action {
 }
 
 #[derive(Debug, clap::Args)]
-struct CatalogArg {
+pub(crate) struct CatalogArg {
     /// URL or directory of a catalog in Dokploy's format (default: the cluster's built-in templates)
     #[arg(long, value_name = "catalog")]
     catalog: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
-struct DeployArgs {
+pub(crate) struct DeployArgs {
     /// Name of the template
     #[arg(value_name = "template")]
     name: String,
@@ -96,21 +90,23 @@ struct DeployArgs {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    match args.action {
-        Action::List { text, catalog, json } => {
+    match args {
+        Args::List { text, catalog, json } => {
             let mut templates = Catalog::open(catalog.catalog.as_deref(), context)?.list().await?;
             let text = text.unwrap_or_default().to_lowercase();
             templates.retain(|it| {
                 format!("{} {}", it.name, it.description).to_lowercase().contains(&text)
             });
-            if json { context.json(&templates) } else { list(&templates, context) }
+            context.list(json, templates, ["NAME", "VERSION", "DESCRIPTION"], |it| {
+                [it.name, format!("{:.20}", it.version), format!("{:.80}", it.description)]
+            })
         }
-        Action::Show { name, catalog, json } => {
+        Args::Show { name, catalog, json } => {
             let template = Catalog::open(catalog.catalog.as_deref(), context)?.get(&name).await?;
             if json { context.json(&template) } else { show(&template, context) }
         }
-        Action::Deploy(args) => deploy(args, context).await,
-        Action::Variables { project, json } => {
+        Args::Deploy(args) => deploy(args, context).await,
+        Args::Variables { project, json } => {
             let (controller, project) = (context.controller()?, normal_name(&project)?);
             let variables = controller.template_variables(&project).await;
             let variables = found(&controller, &project, variables).await?;
@@ -124,14 +120,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             context.print_values(&lines.collect::<String>())
         }
     }
-}
-
-fn list(templates: &[Template], context: &mut Context<'_>) -> Result<()> {
-    let mut table = Table::with_header(&["NAME", "VERSION", "DESCRIPTION"]);
-    for Template { name, version, description, .. } in templates {
-        table.row([name.clone(), format!("{version:.20}"), format!("{description:.80}")]);
-    }
-    context.table(&table)
 }
 
 fn show(template: &Template, context: &mut Context<'_>) -> Result<()> {

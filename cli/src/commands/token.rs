@@ -2,15 +2,14 @@
 
 use chrono::Utc;
 use controller_api::{NewToken, Role, Token};
-use kit_terminal::Table;
 
-use crate::account::{self, rights, time};
+use crate::account::{self, rights};
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::TOKEN_PREFIX;
-use crate::render::ago;
+use crate::render::{age, time};
 
 pub(crate) type Args = Listing<Action>;
 
@@ -90,23 +89,19 @@ async fn create(
 
 async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
     let tokens = controller.tokens().await?;
-    if json {
-        return context.json(&tokens);
-    }
-    let mut table = Table::with_header(&["ID", "NAME", "OWNER", "RIGHTS", "EXPIRES", "LAST USED"]);
+    let header = ["ID", "NAME", "OWNER", "RIGHTS", "EXPIRES", "LAST USED"];
     let never = || "never".to_owned();
-    for token in tokens {
+    context.list(json, tokens, header, |token| {
         let rights = if token.session { "login session".to_owned() } else { rights(&token) };
-        table.row([
+        [
             token.id,
             token.name,
             token.user.unwrap_or_else(|| "-".to_owned()),
             rights,
             token.expires_at.map_or_else(never, time),
-            token.last_used_at.map_or_else(never, |at| ago(Some(at.0), Utc::now())),
-        ]);
-    }
-    context.table(&table)
+            token.last_used_at.map_or_else(never, age),
+        ]
+    })
 }
 
 async fn revoke(wanted: &str, controller: &Controller, context: &mut Context<'_>) -> Result<()> {

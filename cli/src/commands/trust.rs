@@ -1,7 +1,6 @@
 //! `flynn trust`: which CI jobs may deploy an app with their own OpenID Connect token.
 
 use controller_api::NewTrustRule;
-use kit_terminal::Table;
 
 use crate::account::{default_audience, explain_sso};
 use crate::arguments::options::Listing;
@@ -103,16 +102,11 @@ async fn list(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let rules = controller.trust_rules(app).await?;
-    if json {
-        return context.json(&rules);
-    }
-    let mut table =
-        Table::with_header(&["NAME", "ISSUER", "SUBJECT", "AUDIENCE", "OWNER", "CLAIMS"]);
-    for rule in rules {
+    let header = ["NAME", "ISSUER", "SUBJECT", "AUDIENCE", "OWNER", "CLAIMS"];
+    context.list(json, rules, header, |rule| {
         let claims: Vec<_> =
             rule.claims.iter().map(|(name, value)| format!("{name}={value}")).collect();
         let owner = rule.user.unwrap_or_else(|| "-".to_owned());
-        table.row([rule.name, rule.issuer, rule.subject, rule.audience, owner, claims.join(" ")]);
-    }
-    context.table(&table)
+        [rule.name, rule.issuer, rule.subject, rule.audience, owner, claims.join(" ")]
+    })
 }

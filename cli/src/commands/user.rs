@@ -5,7 +5,6 @@ mod other_credentials;
 mod own;
 
 use controller_api::Role;
-use kit_terminal::Table;
 
 use crate::account::credentials::Credentials;
 use crate::account::{self, describe_grant};
@@ -131,15 +130,10 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
 
 async fn list(json: bool, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
     let users = controller.users().await?;
-    if json {
-        return context.json(&users);
-    }
-    let mut table = Table::with_header(&["EMAIL", "TOTP", "INVITED BY", "ROLES"]);
-    for user in &users {
+    context.list(json, &users, ["EMAIL", "TOTP", "INVITED BY", "ROLES"], |user| {
         let totp = user.totp.map_or("-", |is_on| if is_on { "on" } else { "off" });
         let roles = user.grants.iter().map(describe_grant).collect::<Vec<_>>().join(", ");
-        let roles = if roles.is_empty() { "none" } else { &roles };
-        table.row([user.email.as_str(), totp, user.invited_by.as_str(), roles]);
-    }
-    context.table(&table)
+        let roles = if roles.is_empty() { "none".to_owned() } else { roles };
+        [user.email.clone(), totp.to_owned(), user.invited_by.clone(), roles]
+    })
 }

@@ -9,7 +9,7 @@ use controller_api::{
     SharedVolume, Volume, VolumeError, VolumeState, check_volume_name, parse_volume_size,
 };
 
-use crate::arguments::options::Listing;
+use crate::arguments::options::{Json, Listing};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -80,10 +80,7 @@ pub(crate) enum Action {
     /// Move a volume to another host. Its jobs stop only while the last changes are copied and verified
     Move(moves::Args),
     /// List the moves of volumes and their progress
-    Moves {
-        #[arg(long)]
-        json: bool,
-    },
+    Moves(Json),
     /// Abandon one volume, for example on a lost host; its job gets an empty one
     Decommission {
         /// Volume ID, as listed by `flynn volume`
@@ -119,7 +116,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             change::restore(&volume, from.as_deref(), context).await
         }
         Some(Action::Move(args)) => moves::run(&args, context).await,
-        Some(Action::Moves { json }) => moves::list(json, context).await,
+        Some(Action::Moves(Json { json })) => moves::list(json, context).await,
         Some(Action::Decommission { id }) => change::decommission(&id, context).await,
     }
 }

@@ -3,10 +3,11 @@
 use controller_api::Role;
 use kit_terminal::Table;
 
-use crate::account::{describe_grant, explain, role_on, time};
+use crate::account::{describe_grant, explain, role_on};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::RcError;
+use crate::render::time;
 
 /// Show who you are logged in as, and your roles
 #[derive(Debug, clap::Parser)]

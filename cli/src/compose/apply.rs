@@ -13,6 +13,7 @@ use super::{failed, found};
 use crate::connection::Controller;
 use crate::context::{Context, write_all};
 use crate::error::{Error, Result};
+use crate::render::time;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
@@ -169,7 +170,7 @@ impl Change {
                 kept.iter().filter(|it| it.id == id).try_for_each(|it| {
                     context.stderr(format!(
                         "You can restore it until {}: flynn compose -p {name} restore",
-                        it.kept_until.0.format("%Y-%m-%d %H:%M UTC")
+                        time(it.kept_until)
                     ))
                 })
             }

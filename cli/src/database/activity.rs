@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use controller_api::{DatabaseLogin, LoginUrls};
-use kit_terminal::Table;
 
-use super::{Attached, Engine};
+use super::{Attached, Engine, Selection};
+use crate::arguments::options::Json;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::request_failed;
@@ -19,10 +19,7 @@ const SPARE_CONNECTIONS: u64 = 3;
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Activity {
     /// List the sessions on the database's primary
-    Ps {
-        #[arg(long)]
-        json: bool,
-    },
+    Ps(Json),
     /// Close a session, which rolls its transaction back
     Kill {
         /// Close all sessions of the database
@@ -32,6 +29,8 @@ pub(crate) enum Activity {
         #[arg(value_name = "id", required_unless_present = "all")]
         session: Option<String>,
     },
+    /// List the statements that have taken the most time
+    SlowQueries(Json),
     /// Print the last lines of the database server's log
     Log {
         /// How many lines (default: 100)
@@ -57,16 +56,6 @@ pub(crate) enum Activity {
     ReadOnly(ReadOnly),
 }
 
-/// The commands that only PostgreSQL has.
-#[derive(Debug, clap::Subcommand)]
-pub(crate) enum PostgresActivity {
-    /// List the statements that have taken the most time
-    SlowQueries {
-        #[arg(long)]
-        json: bool,
-    },
-}
-
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum ReadOnly {
     /// Create the login, and print its URL
@@ -76,22 +65,18 @@ pub(crate) enum ReadOnly {
 }
 
 impl Activity {
-    pub(crate) async fn run(
-        self,
-        engine: &Engine,
-        db: Option<&str>,
-        context: &mut Context<'_>,
-    ) -> Result<()> {
-        let database = Attached::find(engine, db, context).await?;
+    pub(crate) async fn run(self, db: Selection<'_>, context: &mut Context<'_>) -> Result<()> {
+        let database = Attached::find(db, context).await?;
         let Attached { controller, app, id, .. } = &database;
         match self {
-            Self::Ps { json } => sessions(&database, json, context).await,
+            Self::Ps(Json { json }) => sessions(&database, json, context).await,
             Self::Kill { all, session } => {
                 let session = session.as_deref().filter(|_| !all);
                 let closed = controller.close_resource_sessions(app, id, session).await;
                 context
                     .stdout(format!("Closed {} session(s).", closed.map_err(request_failed)?.count))
             }
+            Self::SlowQueries(Json { json }) => slow_queries(&database, json, context).await,
             Self::Log { number, json } => {
                 let lines = controller.resource_log(app, id, number.unwrap_or(100)).await;
                 let lines = lines.map_err(request_failed)?;
@@ -108,11 +93,11 @@ impl Activity {
                 context.json(&urls)
             }
             Self::Url { replica, read_only, json: false } => {
-                context.stdout(url(engine, &database, replica, read_only).await?)
+                context.stdout(url(db.engine, &database, replica, read_only).await?)
             }
             Self::ReadOnly(ReadOnly::Add) => {
                 controller.set_read_only_login(app, id, true).await.map_err(request_failed)?;
-                context.stdout(url(engine, &database, false, true).await?)
+                context.stdout(url(db.engine, &database, false, true).await?)
             }
             Self::ReadOnly(ReadOnly::Remove) => {
                 controller.set_read_only_login(app, id, false).await.map_err(request_failed)?;
@@ -122,60 +107,23 @@ impl Activity {
     }
 }
 
-impl PostgresActivity {
-    pub(crate) async fn run(
-        self,
-        engine: &Engine,
-        db: Option<&str>,
-        context: &mut Context<'_>,
-    ) -> Result<()> {
-        let Self::SlowQueries { json } = self;
-        slow_queries(&Attached::find(engine, db, context).await?, json, context).await
-    }
-}
-
 async fn sessions(database: &Attached, json: bool, context: &mut Context<'_>) -> Result<()> {
     let Attached { controller, app, id, .. } = database;
     let sessions = controller.resource_sessions(app, id).await.map_err(request_failed)?;
-    if json {
-        return context.json(&sessions);
-    }
-    let mut table = Table::with_header(&[
-        "ID",
-        "CLIENT",
-        "APPLICATION",
-        "STATE",
-        "SECONDS",
-        "BLOCKED BY",
-        "QUERY",
-    ]);
-    for it in sessions {
+    let header = ["ID", "CLIENT", "APPLICATION", "STATE", "SECONDS", "BLOCKED BY", "QUERY"];
+    context.list(json, sessions, header, |it| {
         let (seconds, query) = (it.seconds.to_string(), one_line(&it.query));
-        table.row([
-            it.id,
-            it.client,
-            it.application,
-            it.state,
-            seconds,
-            it.blocked_by.join(","),
-            query,
-        ]);
-    }
-    context.print(&table.render())
+        [it.id, it.client, it.application, it.state, seconds, it.blocked_by.join(","), query]
+    })
 }
 
 async fn slow_queries(database: &Attached, json: bool, context: &mut Context<'_>) -> Result<()> {
     let Attached { controller, app, id, .. } = database;
     let queries = controller.slow_queries(app, id).await.map_err(request_failed)?;
-    if json {
-        return context.json(&queries);
-    }
-    let mut table = Table::with_header(&["TOTAL MS", "CALLS", "MAX MS", "QUERY"]);
-    for it in queries {
+    context.list(json, queries, ["TOTAL MS", "CALLS", "MAX MS", "QUERY"], |it| {
         let [total, max] = [it.total_ms, it.max_ms].map(|time| format!("{time:.1}"));
-        table.row([total, it.calls.to_string(), max, one_line(&it.query)]);
-    }
-    context.print(&table.render())
+        [total, it.calls.to_string(), max, one_line(&it.query)]
+    })
 }
 
 fn one_line(query: &str) -> String {
@@ -202,25 +150,32 @@ async fn url(
     })
 }
 
-/// Gives a PostgreSQL client a temporary login if the app has used up its connections. Whatever fails here, the client
+/// Gives a client a separate login if the app has used up its connections. Whatever fails here, the client
 /// can still try the app's own, and reports its refusal.
 pub(crate) async fn avoid_connection_limit(
+    engine: &Engine,
     controller: &Controller,
     app: &str,
     env: &mut BTreeMap<String, String>,
 ) {
-    if let Some(DatabaseLogin { user, password }) = login_at_limit(controller, app, env).await {
-        env.extend([("PGUSER".to_owned(), user), ("PGPASSWORD".to_owned(), password)]);
+    if let Some(DatabaseLogin { user, password }) =
+        login_at_limit(engine, controller, app, env).await
+    {
+        env.extend([
+            (engine.id_variable.to_owned(), user),
+            (engine.password_variable.to_owned(), password),
+        ]);
     }
 }
 
 async fn login_at_limit(
+    engine: &Engine,
     controller: &Controller,
     app: &str,
     env: &BTreeMap<String, String>,
 ) -> Option<DatabaseLogin> {
     let is_same = |it: &&controller_api::Resource| {
-        ["PGDATABASE", "PGUSER", "PGPASSWORD"]
+        [engine.id_variable, engine.password_variable]
             .iter()
             .all(|name| it.env.get(*name) == env.get(*name))
     };
@@ -228,7 +183,9 @@ async fn login_at_limit(
     let resource = all.iter().find(is_same)?;
     let (provider, id) = (resource.provider.as_ref()?, resource.id.as_ref()?);
     let connections = controller.resource_usage(provider.as_str(), id).await.ok()?.connections?;
-    if connections.open + SPARE_CONNECTIONS <= connections.limit? {
+    // MySQL's login has fewer privileges than the app, so it is only for a console that could not connect otherwise.
+    let needed = if engine.names == super::MYSQL.names { 1 } else { SPARE_CONNECTIONS };
+    if connections.open + needed <= connections.limit? {
         return None;
     }
     controller.console_login(app, id).await.ok()

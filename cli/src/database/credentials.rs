@@ -4,7 +4,7 @@ use controller_api::{OperationKind, OperationRequest, PasswordCopies};
 use kit_terminal::Table;
 
 use super::resource::required_id;
-use super::{Engine, operation};
+use super::{Selection, operation};
 use crate::context::Context;
 use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
@@ -15,39 +15,32 @@ pub(crate) enum Action {
     ///
     /// First lists the other copies of the password, which are updated only if you name their app or team. Exits with
     /// status 1 if a copy keeps the old password.
-    Rotate(Rotate),
+    Rotate {
+        /// Also update the copies in this app. Can be repeated
+        #[arg(long, value_name = "app")]
+        update: Vec<String>,
+        /// Also update this team's shared variables, and the apps that refer to them. Can be repeated
+        #[arg(long, value_name = "team")]
+        update_shared: Vec<String>,
+        /// Only list the copies
+        #[arg(long)]
+        dry_run: bool,
+        /// Skip the confirmation if there are copies
+        #[arg(short, long)]
+        yes: bool,
+    },
 }
 
-#[derive(Debug, clap::Args)]
-pub(crate) struct Rotate {
-    /// Also update the copies in this app. Can be repeated
-    #[arg(long, value_name = "app")]
-    update: Vec<String>,
-    /// Also update this team's shared variables, and the apps that refer to them. Can be repeated
-    #[arg(long, value_name = "team")]
-    update_shared: Vec<String>,
-    /// Only list the copies
-    #[arg(long)]
-    dry_run: bool,
-    /// Skip the confirmation if there are copies
-    #[arg(short, long)]
-    yes: bool,
-}
-
-pub(crate) async fn rotate(
-    engine: &Engine,
-    db: Option<&str>,
-    Rotate { update, update_shared, dry_run, yes }: Rotate,
-    context: &mut Context<'_>,
-) -> Result<()> {
+pub(crate) async fn run(db: Selection<'_>, args: Action, context: &mut Context<'_>) -> Result<()> {
+    let Action::Rotate { update, update_shared, dry_run, yes } = args;
     let (controller, app) = context.controller_and_app()?;
-    let resource = engine.resource(&controller, &app, db).await?;
+    let resource = db.engine.resource(&controller, &app, db.name).await?;
     let id = required_id(&resource)?;
     let needs_list = dry_run || !update.is_empty() || !update_shared.is_empty();
     let request = OperationRequest {
         update_apps: update,
         update_teams: update_shared,
-        ..OperationRequest::for_resource(OperationKind::Rotate, engine.provider, id)
+        ..OperationRequest::for_resource(OperationKind::Rotate, db.engine.provider, id)
     };
     let copies = match controller.password_copies(&app, id).await {
         Ok(copies) => copies,

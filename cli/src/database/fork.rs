@@ -4,15 +4,15 @@ use controller_api::resource_variables::url_variable;
 use controller_api::{OperationKind, OperationRequest};
 
 use super::resource::required_id;
-use super::{Engine, current_env, operation};
+use super::{Engine, Selection, current_env, operation};
 use crate::context::Context;
 use crate::deploy;
 use crate::error::Result;
 
 /// Copies the current data of the app `from`.
 pub(crate) async fn run(
-    engine: &Engine,
-    (from, db): (&str, Option<&str>),
+    Selection { engine, name: db }: Selection<'_>,
+    from: &str,
     yes: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {

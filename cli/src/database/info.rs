@@ -1,6 +1,5 @@
 //! `info`: the state of the app's database.
 
-use chrono::Utc;
 use controller_api::resource_variables::url_variable;
 use controller_api::{Connections, DatabaseServer, ResourceInfo};
 use kit_ids::ResourceId;
@@ -8,27 +7,22 @@ use kit_terminal::Table;
 use kit_units::format_size;
 
 use super::resource::required_id;
-use super::{Attached, Engine};
+use super::{Attached, Selection};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::error::requests::request_failed;
-use crate::render::ago;
+use crate::render::age;
 use crate::{deploy, role};
 
-pub(super) async fn run(
-    engine: &Engine,
-    json: bool,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
+pub(super) async fn run(db: Selection<'_>, json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
     let (app, id) = if role::hides_values(&controller, &app, env.values()).await? {
-        let id = find_without_values(engine, &controller, &app, db).await?;
+        let id = find_without_values(db, &controller, &app).await?;
         (app, id)
     } else {
-        let Attached { app, id, .. } = Attached::find(engine, db, context).await?;
+        let Attached { app, id, .. } = Attached::find(db, context).await?;
         (app, id)
     };
     let info = controller.resource_info(&app, &id).await.map_err(request_failed)?;
@@ -37,7 +31,7 @@ pub(super) async fn run(
     }
     let ResourceInfo { usage, variables, shared_with, servers, .. } = info;
     let is_unknown = usage.version.is_empty() && usage.bytes == 0;
-    let backup = usage.backed_up_at.map(|at| ago(Some(at.0), Utc::now()));
+    let backup = usage.backed_up_at.map(age);
     let rows = [
         ("Resource:", id.to_string()),
         ("Variable:", variables.join(", ")),
@@ -53,15 +47,14 @@ pub(super) async fn run(
     {
         table.row([label, if value.is_empty() { "-" } else { &value }]);
     }
-    context.print(&format!("=== {} database of {app}\n{}", engine.title, table.render()))
+    context.print(&format!("=== {} database of {app}\n{}", db.engine.title, table.render()))
 }
 
 /// Finds the database by the names of its variables, which the controller also tells viewers.
 async fn find_without_values(
-    engine: &Engine,
+    Selection { engine, name: db }: Selection<'_>,
     controller: &Controller,
     app: &str,
-    db: Option<&str>,
 ) -> Result<ResourceId> {
     let mut resources = controller.app_resources(app).await?;
     resources.retain(|resource| resource.env.contains_key(engine.marker));

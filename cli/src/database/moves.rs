@@ -3,12 +3,15 @@
 use controller_api::{OperationKind, OperationRequest, SharedDatabase};
 use kit_terminal::Table;
 
-use super::operation;
 use super::placement::Placement;
-use super::{Attached, Engine};
+use super::{Attached, Selection, operation};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
+/// Move the database to another server or major version
+///
+/// By default it goes to its team's server. It is unavailable while it is copied and verified, and keeps its
+/// credentials. After a failure it stays where it was.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Move {
     #[command(flatten)]
@@ -17,21 +20,13 @@ pub(crate) struct Move {
     yes: bool,
 }
 
-pub(crate) async fn run(
-    engine: &Engine,
-    Move { placement, yes }: Move,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let Attached { app, id, .. } = Attached::find(engine, db, context).await?;
-    let title = engine.title;
-    confirm(
-        &format!("The {title} database of {app} is unavailable while it is copied."),
-        yes,
-        context,
-    )?;
-    let request = OperationRequest::for_resource(OperationKind::Move, engine.provider, &id);
-    let request = OperationRequest { options: placement.into(), ..request };
+pub(crate) async fn run(db: Selection<'_>, args: Move, context: &mut Context<'_>) -> Result<()> {
+    let Attached { app, id, .. } = Attached::find(db, context).await?;
+    let title = db.engine.title;
+    let warning = format!("The {title} database of {app} is unavailable while it is copied.");
+    confirm(&warning, args.yes, context)?;
+    let request = OperationRequest::for_resource(OperationKind::Move, db.engine.provider, &id);
+    let request = OperationRequest { options: args.placement.into(), ..request };
     operation::complete(&request, context).await.map(drop)
 }
 

@@ -3,14 +3,13 @@
 use controller_api::{Operation, OperationKind, OperationRequest, OperationStatus};
 use kit_http::ErrorCode;
 use kit_ids::OperationId;
-use kit_terminal::Table;
 
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::deploy::{failed, kept};
 use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::age;
 
 /// Starts an operation and prints its messages until it has finished. It may have failed: see [`result`].
 pub(crate) async fn run(
@@ -117,21 +116,16 @@ pub(crate) async fn list(
         return context.stderr("The operation is complete.");
     }
     let operations = controller.operations(&app).await.map_err(request_failed)?;
-    if json {
-        return context.json(&operations);
-    }
-    let mut table =
-        Table::with_header(&["ID", "KIND", "PROVIDER", "STATUS", "STARTED", "AUTHOR", "ERROR"]);
-    for operation in operations {
-        table.row([
+    let header = ["ID", "KIND", "PROVIDER", "STATUS", "STARTED", "AUTHOR", "ERROR"];
+    context.list(json, operations, header, |operation| {
+        [
             operation.id.to_string(),
             operation.kind.to_string(),
             operation.provider,
             operation.status.to_string(),
-            ago(Some(operation.created_at.0), chrono::Utc::now()),
+            age(operation.created_at),
             operation.author,
             operation.error.unwrap_or_default().lines().next().unwrap_or_default().to_owned(),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }

@@ -5,7 +5,7 @@ pub(crate) mod names;
 use std::path::PathBuf;
 
 use controller_api::resource_variables::Vars;
-use controller_api::{NewJob, Release, Resource};
+use controller_api::{NewJob, Release};
 use kit_ids::ResourceId;
 
 use super::{POSTGRES, transfer};
@@ -20,9 +20,6 @@ pub const DATABASE_APP: &str = "FLYNN_POSTGRES";
 
 /// The provider of the databases, and the service of their servers.
 pub(crate) const PROVIDER: &str = "postgres";
-
-const NO_DATABASE: &str =
-    "No postgres database found. Provision one with `flynn resource add postgres`";
 
 /// The variables that the client tools need.
 const CONNECTION_VARS: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABASE"];
@@ -61,7 +58,7 @@ impl Database {
 
     /// The database that an app's variables name.
     pub(crate) async fn from_vars(controller: &Controller, app: &str, vars: &Vars) -> Result<Self> {
-        let name = vars.get(DATABASE_APP).ok_or_else(|| Error::verbatim(NO_DATABASE))?;
+        let name = vars.get(DATABASE_APP).ok_or_else(|| POSTGRES.not_found(app, None, &[]))?;
         let mut env = Vars::new();
         for key in CONNECTION_VARS {
             let value = vars.get(key);
@@ -72,15 +69,11 @@ impl Database {
         Ok(Self { release: POSTGRES.tools(controller, app, name).await?, env })
     }
 
-    /// The app's resource for this database. None if the variables were set manually.
-    async fn resource(&self, controller: &Controller, app: &str) -> Result<Option<Resource>> {
-        let all = controller.app_resources(app).await?;
-        Ok(all.into_iter().find(|one| one.env.get("PGDATABASE") == self.env.get("PGDATABASE")))
-    }
-
     /// The ID of the resource, for a dump that the app's role cannot make.
     async fn id_for_provider(&self, controller: &Controller, app: &str) -> Result<ResourceId> {
-        self.resource(controller, app).await?.and_then(|resource| resource.id).ok_or_else(|| {
+        let all = controller.app_resources(app).await?;
+        let own = all.into_iter().find(|it| it.env.get("PGDATABASE") == self.env.get("PGDATABASE"));
+        own.and_then(|resource| resource.id).ok_or_else(|| {
             Error::msg(format!("row-level security hides rows from {app}, and the database is not one of its resources"))
                 .hint("run this command for the app that owns the database")
         })
@@ -131,16 +124,4 @@ pub(crate) async fn run_dump(
         }
         done => done,
     }
-}
-
-/// Dumps the database of these variables to a file, in a job of the app.
-pub(crate) async fn dump_to(
-    (controller, app): (&Controller, &str),
-    vars: &Vars,
-    file: PathBuf,
-    quiet: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let database = Database::from_vars(controller, app, vars).await?;
-    run_dump((controller, app), &database, "custom", Some(file), quiet, context).await
 }

@@ -1,18 +1,13 @@
 //! `reset`: deletes all data of the app's database.
 
-use super::{Attached, Engine, transfer};
+use super::{Attached, Selection, transfer};
 use crate::context::Context;
 use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 
-pub(super) async fn run(
-    engine: &Engine,
-    yes: bool,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let Attached { controller, app, id, .. } = Attached::find(engine, db, context).await?;
+pub(super) async fn run(db: Selection<'_>, yes: bool, context: &mut Context<'_>) -> Result<()> {
+    let Attached { controller, app, id, .. } = Attached::find(db, context).await?;
     // The controller refuses it too, but only after the confirmation.
     if controller.app(&app).await?.is_system() {
         return Err(Error::msg(format!(
@@ -21,7 +16,7 @@ pub(super) async fn run(
     }
     let info = controller.resource_info(&app, &id).await.map_err(request_failed)?;
     let name = if info.variables.is_empty() { id.to_string() } else { info.variables.join(", ") };
-    let database = format!("the {} database of {app} ({name})", engine.title);
+    let database = format!("the {} database of {app} ({name})", db.engine.title);
     if !info.shared_with.is_empty() {
         let others = info.shared_with.join(", ");
         context.stderr(format!("warning: other apps also use this database: {others}"))?;

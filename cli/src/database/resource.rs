@@ -40,7 +40,7 @@ pub(crate) async fn explain_unknown_provider<T>(
     result: Result<T, ClientError>,
 ) -> Result<T> {
     let result = result.map_err(Error::from);
-    if !result.as_ref().is_err_and(|error| error.is_missing() && !error.is_about_the_app()) {
+    if !result.as_ref().is_err_and(Error::is_missing_in_app) {
         return result;
     }
     let Ok(known) = controller.providers().await else { return result };

@@ -5,14 +5,13 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use controller_api::{DatabaseCluster, DatabaseEngine, DatabaseServer};
 use kit_terminal::Table;
-use kit_units::format_size;
 use tokio::time::{Instant, sleep};
 
-use super::{Engine, current_env};
+use super::{Engine, Selection, current_env};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::{ago, binary_size};
 
 /// A failover takes seconds; promoting an async takes two failovers.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -31,24 +30,18 @@ pub(crate) struct Failover {
     accept_loss: bool,
 }
 
-pub(super) async fn status(
-    engine: &Engine,
-    json: bool,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let cluster = Servers::find(engine, db, context).await?.read().await?;
+pub(super) async fn status(db: Selection<'_>, json: bool, context: &mut Context<'_>) -> Result<()> {
+    let cluster = Servers::find(db, context).await?.read().await?;
     if json { context.json(&cluster) } else { context.print(&text(&cluster, Utc::now())) }
 }
 
 pub(super) async fn fail_over(
-    engine: &Engine,
+    db: Selection<'_>,
     args: Failover,
-    db: Option<&str>,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let servers = Servers::find(engine, db, context).await?;
-    let Servers { controller, service, .. } = &servers;
+    let servers = Servers::find(db, context).await?;
+    let Servers { engine, controller, service } = &servers;
     let before = servers.read().await?;
     let old = before.servers.first().map(|server| server.id.clone()).unwrap_or_default();
     if before.servers.len() == 1 && !args.alone {
@@ -115,7 +108,8 @@ struct Servers<'a> {
 }
 
 impl<'a> Servers<'a> {
-    async fn find(engine: &'a Engine, db: Option<&str>, context: &Context<'_>) -> Result<Self> {
+    async fn find(selection: Selection<'a>, context: &Context<'_>) -> Result<Self> {
+        let Selection { engine, name: db } = selection;
         let (controller, service) = match (engine.service, db) {
             (Some(shared), None) => {
                 let controller = context.controller()?;
@@ -202,7 +196,7 @@ pub fn text(cluster: &DatabaseCluster, now: DateTime<Utc>) -> String {
     for server in &cluster.servers {
         let behind = server.behind.filter(|_| server.role != "primary");
         let behind = behind.map(|amount| match cluster.lag_unit.as_str() {
-            "" => format_size(i64::try_from(amount).unwrap_or(i64::MAX)),
+            "" => binary_size(amount),
             unit => format!("{amount} {unit}"),
         });
         let healthy = if server.read_write { "accepts writes" } else { "replicates" };

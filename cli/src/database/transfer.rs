@@ -153,22 +153,9 @@ fn pack(directory: PathBuf) -> BoxStream<'static, io::Result<Bytes>> {
     stream::poll_fn(move |context| receiver.poll_recv(context)).boxed()
 }
 
-/// Replaces the resource's data with a dump.
+/// Replaces the resource's data with a dump. PostgreSQL does so in one transaction, which keeps the other objects
+/// unless `clean` is set.
 pub(crate) async fn restore(
-    controller: &Controller,
-    (provider, id): Database<'_>,
-    input: Input,
-    quiet: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let progress = Progress::new(quiet);
-    let body = input.into_body(&progress);
-    let started = controller.load_resource(provider, id, |request| request.body_stream(body));
-    finish(started, &progress, context).await.map_err(not_restored)
-}
-
-/// Restores a PostgreSQL dump in one transaction, which keeps the other objects unless `clean` is set.
-pub(crate) async fn restore_in_place(
     controller: &Controller,
     (provider, id): Database<'_>,
     input: Input,
@@ -178,6 +165,10 @@ pub(crate) async fn restore_in_place(
 ) -> Result<()> {
     let progress = Progress::new(quiet);
     let body = input.into_body(&progress);
+    if provider != super::POSTGRES.provider {
+        let started = controller.load_resource(provider, id, |request| request.body_stream(body));
+        return finish(started, &progress, context).await.map_err(not_restored);
+    }
     let started =
         controller.load_resource_in_place(provider, id, clean, |request| request.body_stream(body));
     finish(started, &progress, context).await.map_err(|error| {

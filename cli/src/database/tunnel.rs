@@ -9,7 +9,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{Attached, Engine};
+use super::{Attached, Selection};
 use crate::context::Context;
 use crate::error::requests::{request_failed, too_old};
 use crate::error::{Error, Result};
@@ -18,15 +18,10 @@ use crate::error::{Error, Result};
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
 /// Runs until the process is interrupted, or the database is removed.
-pub(super) async fn run(
-    engine: &Engine,
-    port: u16,
-    db: Option<&str>,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let database = Attached::find(engine, db, context).await?;
+pub(super) async fn run(db: Selection<'_>, port: u16, context: &mut Context<'_>) -> Result<()> {
+    let database = Attached::find(db, context).await?;
     let status =
-        database.controller.provider_status(engine.provider).await.map_err(request_failed)?;
+        database.controller.provider_status(db.engine.provider).await.map_err(request_failed)?;
     let client =
         status.description.and_then(|description| description.tunnel).ok_or_else(too_old)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
@@ -41,7 +36,7 @@ pub(super) async fn run(
     let client = client.fill(&resource.env, address.port());
     context.stderr(format!(
         "Forwarding {address} to the {} database of {app}. Press Ctrl-C to stop.\nConnect with: {}",
-        engine.title, client.command
+        db.engine.title, client.command
     ))?;
     context.stdout(client.url)?;
 

@@ -7,7 +7,6 @@ use super::{finish, send_when_idle};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render;
 
 /// Sends a request that starts a deployment, after any other deployment has finished.
 pub(crate) async fn send<T, F: Future<Output = Result<T, ClientError>>>(
@@ -79,9 +78,5 @@ pub(crate) async fn list_settings(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let settings = controller.process_settings(&app).await.map_err(explain)?;
-    if json {
-        return context.json(&settings);
-    }
-    let rows = settings.into_iter().map(|it| [it.process_type.clone(), describe(it)]);
-    context.table(&render::table([("TYPE", true), (title, true)], rows))
+    context.list(json, settings, ["TYPE", title], |it| [it.process_type.clone(), describe(it)])
 }

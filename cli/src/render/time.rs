@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use controller_api::Timestamp;
 
 /// `3 minutes ago`; nothing for a time that was never set.
 pub fn ago(at: Option<DateTime<Utc>>, now: DateTime<Utc>) -> String {
@@ -10,6 +11,19 @@ pub fn ago(at: Option<DateTime<Utc>>, now: DateTime<Utc>) -> String {
         Some(at) if at.timestamp() > UNSET_BEFORE => format!("{} ago", rough_duration(now - at)),
         Some(_) | None => String::new(),
     }
+}
+
+/// How long [`ago`] a time is now.
+pub(crate) fn age(at: impl Into<Option<Timestamp>>) -> String {
+    ago(at.into().map(|at| at.0), Utc::now())
+}
+
+pub(crate) fn time(at: Timestamp) -> String {
+    at.0.format("%Y-%m-%d %H:%M UTC").to_string()
+}
+
+pub(crate) fn precise_time(at: Timestamp) -> String {
+    at.0.format("%Y-%m-%d %H:%M:%S UTC").to_string()
 }
 
 /// Times before the year 2 mean "never" in the API.

@@ -11,6 +11,8 @@ use crate::controller::Controller;
 pub(crate) struct TestUser {
     pub(crate) home: tempfile::TempDir,
     pub(crate) environment: Environment,
+    /// A released `flynn` to run in place of this crate.
+    pub(crate) client: Option<std::ffi::OsString>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -47,7 +49,7 @@ impl TestUser {
             program: "/usr/bin/flynn".into(),
             ..Environment::default()
         };
-        Self { home, environment }
+        Self { home, environment, client: None }
     }
 
     /// A user who has the cluster key of a real controller.
@@ -96,7 +98,14 @@ impl TestUser {
 
     /// Runs `flynn` with words separated by spaces.
     pub(crate) async fn flynn(&self, words: &str) -> CommandOutput {
-        self.flynn_answering(words, "").await
+        let Some(client) = &self.client else { return self.flynn_answering(words, "").await };
+        let mut command = tokio::process::Command::new(client);
+        command.args(words.split_whitespace()).current_dir(&self.home).env_clear();
+        command.env("HOME", self.home.path());
+        command.envs(self.environment.app.iter().map(|app| ("FLYNN_APP", app)));
+        let output = command.output().await.expect("the client starts");
+        let [out, err] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+        CommandOutput { out, err, status: output.status.code().unwrap().try_into().unwrap() }
     }
 
     /// The same with something on stdin.

@@ -3,10 +3,11 @@
 use serde_json::{Map, Value};
 
 use crate::controller::Controller;
+use crate::demo::Demo;
 use crate::invocation::TestUser;
 
 const DIRECTORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/snapshots");
-/// The output of the client before it had one for terminals. Scripts depend on it, so it is never regenerated.
+/// The output of the client of 0.4.0. Scripts depend on it, so it is never regenerated.
 const PIPE: &str = include_str!("../snapshots/pipe.txt");
 
 /// A user of the app `shop` in `responses.json`.
@@ -52,7 +53,33 @@ fn assert_snapshot(name: &str, text: &str) {
 
 #[tokio::test]
 async fn a_pipe_gets_the_released_output() {
-    assert_eq!(transcript(&shop().await, &listings()).await, PIPE);
+    let mut user = shop().await;
+    user.client = std::env::var_os("FLYNN_TEST_CLIENT");
+    assert_eq!(transcript(&user, &listings()).await, PIPE);
+}
+
+#[tokio::test]
+async fn the_ids_on_a_terminal_are_accepted_as_arguments() {
+    let mut demo = Demo::start().await;
+    demo.user.environment.prints_to_terminal = true;
+    let listed = async |words| {
+        let rows = demo.succeeds(words).await.rows();
+        rows[1].split(' ').next().unwrap().to_owned()
+    };
+    demo.add_database("demo", "postgres").await;
+    demo.empty_app("other").await;
+    let id = listed("-a demo resource").await;
+    assert_eq!(id.len(), 8);
+    for words in ["other resource attach", "other resource detach", "demo resource remove -y"] {
+        demo.succeeds(&format!("-a {words} postgres {id}")).await;
+    }
+    demo.fails(&format!("-a demo resource detach postgres {id}"), "not found").await;
+
+    demo.record_volume("demo", 1, "/a").await;
+    let decommission = format!("-a demo volume decommission {}", listed("-a demo volume").await);
+    demo.succeeds(&decommission).await;
+    demo.record_volume("demo", 2, "/b").await;
+    demo.fails(&decommission, "the IDs of several volumes begin with 0f000000").await;
 }
 
 #[tokio::test]
@@ -71,6 +98,7 @@ async fn a_terminal_gets_states_and_names() {
         ("info", "Problem: build 3 failed: npm exited with status 1"),
         ("ps", "web.1 up 3 hours ago v2"),
         ("release", "v2 3 hours ago current ada Set COLOR"),
+        ("volume", "0f000000 web /data 5GB host0 web.1"),
         ("log", "2026-01-02T03:04:05Z app[web.1]: listening"),
     ] {
         let output = user.flynn(command).await;
@@ -81,7 +109,7 @@ async fn a_terminal_gets_states_and_names() {
 
 #[tokio::test]
 async fn a_terminal_gets_the_next_step_and_no_healthy_system_apps() {
-    let mut demo = crate::demo::Demo::start().await;
+    let mut demo = Demo::start().await;
     demo.user.environment.prints_to_terminal = true;
     demo.check("create shop", 0, &["2| Created shop", "2| Its URL is http://shop.example.test"])
         .await;

@@ -308,3 +308,11 @@ async fn only_a_single_database_server_moves() {
     demo.succeeds(&format!("-a db volume decommission {}", uuid(3))).await;
     assert_eq!(demo.succeeds(&command).await.out, "Moved db:/data from host0 to host1.\n");
 }
+
+#[tokio::test]
+async fn a_move_is_started_and_cancelled_by_a_short_id() {
+    let world = World::start().await;
+    world.set(|hosts| hosts.stalled = "copy");
+    world.demo.succeeds("-a demo volume move -d 0f000000").await;
+    world.demo.succeeds("-a demo volume move -d --cancel 0f000000").await;
+}

@@ -10,6 +10,7 @@ use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::render::binary_size;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -91,22 +92,20 @@ fn text(status: &BlobStorage) -> String {
         table.row([
             usage.location.clone(),
             usage.files.to_string(),
-            size(usage.bytes),
+            binary_size(usage.bytes),
             usage.keep_days.map(|days| days.to_string()).unwrap_or_default(),
             usage.endpoint.clone().unwrap_or_default(),
         ]);
     }
-    let (table, location, disk) = (table.render(), &status.location, size(status.database_bytes));
+    let (table, location, disk) =
+        (table.render(), &status.location, binary_size(status.database_bytes));
     let remaining = remaining(status);
     format!("{table}New files: {location}\n{remaining}\nDisk space in the database: {disk}\n")
 }
 
 fn remaining(status: &BlobStorage) -> String {
-    format!("Files left to move: {} ({})", status.remaining_files, size(status.remaining_bytes))
-}
-
-fn size(bytes: u64) -> String {
-    kit_units::format_size(i64::try_from(bytes).unwrap_or(i64::MAX))
+    let size = binary_size(status.remaining_bytes);
+    format!("Files left to move: {} ({size})", status.remaining_files)
 }
 
 fn failed(error: ClientError) -> Error {

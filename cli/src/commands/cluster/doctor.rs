@@ -1,35 +1,21 @@
 //! `flynn cluster hosts` and `flynn cluster doctor`: the state of the cluster, without logging in to a host.
 
 use controller_api::{Capacity, ClientError, ClusterHost};
-use kit_terminal::Table;
-use kit_units::Bytes;
 
+use crate::arguments::options::Json;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::render::size;
 
-#[derive(Debug, clap::Args)]
-pub(super) struct Args {
-    #[arg(long)]
-    json: bool,
-}
-
-pub(super) async fn hosts(args: Args, context: &mut Context<'_>) -> Result<()> {
+pub(super) async fn hosts(args: Json, context: &mut Context<'_>) -> Result<()> {
     let hosts = context.controller()?.hosts().await.map_err(failed)?;
-    if args.json {
-        return context.json(&hosts);
-    }
     let header =
         ["ID", "ADDRESS", "STATE", "VERSION", "JOBS", "MEMORY RESERVED", "CPUS RESERVED", "TAGS"];
-    let mut table = Table::with_header(&header);
-    for host in &hosts {
-        table.row(cells(host));
-    }
-    context.table(&table)
+    context.list(args.json, &hosts, header, cells)
 }
 
 fn cells(host: &ClusterHost) -> [String; 8] {
-    let memory =
-        |it: Capacity| format!("{} of {}", Bytes(it.reserved).rounded(), Bytes(it.total).rounded());
+    let memory = |it: Capacity| format!("{} of {}", size(it.reserved), size(it.total));
     let cpus =
         |it: Capacity| format!("{} of {}", it.reserved as f64 / 1000.0, it.total as f64 / 1000.0);
     let tags: Vec<_> = host.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -45,7 +31,7 @@ fn cells(host: &ClusterHost) -> [String; 8] {
     ]
 }
 
-pub(super) async fn diagnose(args: Args, context: &mut Context<'_>) -> Result<()> {
+pub(super) async fn diagnose(args: Json, context: &mut Context<'_>) -> Result<()> {
     let diagnosis = context.controller()?.diagnose().await.map_err(failed)?;
     if args.json {
         context.json(&diagnosis)?;

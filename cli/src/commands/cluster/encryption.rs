@@ -32,8 +32,7 @@ pub(super) struct Wait {
 }
 
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    let cluster = context.target()?.cluster;
-    let controller = context.connect(&cluster)?;
+    let controller = context.controller()?;
     let (status, waits) = match &args.action {
         None => (controller.encryption().await, false),
         Some(Action::Enable(wait)) => (controller.enable_encryption().await, !wait.detach),

@@ -1,8 +1,6 @@
 //! `flynn cluster key`: shows, rotates, disables and enables the cluster key.
 
-use controller_api::{
-    ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey, Timestamp,
-};
+use controller_api::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
 use kit_terminal::Table;
 use sha2::{Digest as _, Sha256};
 
@@ -12,6 +10,7 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
+use crate::render::precise_time;
 
 pub(super) type Args = Listing<Action>;
 
@@ -57,7 +56,7 @@ async fn dispatch(
             save(&cluster.name, &status, &issued, context)?;
             printed?;
             context.stderr(match issued.grace_ends_at {
-                Some(at) => format!("The former cluster key works until {}.", time(at)),
+                Some(at) => format!("The former cluster key works until {}.", precise_time(at)),
                 None => "The former cluster key no longer works.".to_owned(),
             })
         }
@@ -82,8 +81,8 @@ fn show(status: &ClusterKeyStatus, cluster: &Cluster, context: &mut Context<'_>)
     for key in &status.keys {
         let mut cells = vec![
             key.fingerprint.clone(),
-            key.created_at.map_or_else(|| "(in AUTH_KEY)".to_owned(), time),
-            key.expires_at.map_or_else(|| "never".to_owned(), time),
+            key.created_at.map_or_else(|| "(in AUTH_KEY)".to_owned(), precise_time),
+            key.expires_at.map_or_else(|| "never".to_owned(), precise_time),
         ];
         cells.extend(has_key(cluster, key).then(|| "(this client)".to_owned()));
         table.row(cells);
@@ -111,10 +110,6 @@ fn save(
 
 fn has_key(cluster: &Cluster, key: &ClusterKey) -> bool {
     hex::encode(Sha256::digest(&cluster.key)).starts_with(&key.fingerprint)
-}
-
-fn time(at: Timestamp) -> String {
-    at.0.format("%F %T UTC").to_string()
 }
 
 fn parse_grace(text: &str) -> std::result::Result<u64, String> {

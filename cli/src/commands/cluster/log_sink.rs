@@ -1,7 +1,6 @@
 //! `flynn cluster log-sink`: the original's command for syslog drains of all apps.
 
 use controller_api::Sink;
-use kit_terminal::Table;
 use serde_json::{Value, json};
 
 use crate::arguments::options::Listing;
@@ -49,14 +48,9 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => {
             let sinks = controller.sinks().await.map_err(drain_failed)?;
-            if args.json {
-                return context.json(&sinks);
-            }
-            let mut table = Table::with_header(&["ID", "KIND", "CONFIG"]);
-            for Sink { id, kind, config, .. } in sinks {
-                table.row([id, kind, config.unwrap_or_default().to_string()]);
-            }
-            context.table(&table)
+            context.list(args.json, sinks, ["ID", "KIND", "CONFIG"], |sink| {
+                [sink.id, sink.kind, sink.config.unwrap_or_default().to_string()]
+            })
         }
         Some(Action::Add(add)) => {
             let sink = Sink { config: Some(config(&add)?), kind: add.kind, ..Sink::default() };

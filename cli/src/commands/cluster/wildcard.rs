@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use controller_api::{
-    DNS_CLOUDFLARE, DNS_RFC2136, DnsProviderSettings, Timestamp, WildcardCertificate,
-    WildcardStatus,
+    DNS_CLOUDFLARE, DNS_RFC2136, DnsProviderSettings, WildcardCertificate, WildcardStatus,
 };
 use kit_http::ClientError;
 use kit_terminal::Table;
@@ -13,6 +12,7 @@ use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::render::time;
 
 /// Longer than the controller's limit for one request to the CA.
 const TIMEOUT: Duration = Duration::from_secs(330);
@@ -86,7 +86,6 @@ async fn wait(controller: &Controller, mut status: WildcardStatus) -> Result<Wil
 }
 
 fn describe(status: &WildcardStatus) -> Table {
-    let time = |at: Timestamp| at.0.format("%Y-%m-%d %H:%M UTC");
     let mut table = Table::new();
     table.row(["DNS provider:", status.provider.as_deref().unwrap_or("none")]);
     if let Some(server) = &status.server {
@@ -103,7 +102,7 @@ fn describe(status: &WildcardStatus) -> Table {
         if let Some(problem) = &certificate.problem {
             table.row(["Problem:", problem.as_str()]);
         }
-        table.row(["Next request:", time(certificate.next_order).to_string().as_str()]);
+        table.row(["Next request:", time(certificate.next_order).as_str()]);
     }
     if let Some(budget) = status.preview_budget {
         let used = format!("{} of {budget} in the last 7 days", status.preview_certificates);

@@ -1,13 +1,12 @@
 //! Lists and restores deleted projects.
 
 use controller_api::DeletedComposeProject;
-use kit_terminal::Table;
 
 use crate::compose::{apply, failed};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::ago;
+use crate::render::{age, time};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -25,21 +24,11 @@ async fn deleted(controller: &Controller) -> Result<Vec<DeletedComposeProject>> 
 
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let projects = deleted(&context.controller()?).await?;
-    if json {
-        return context.json(&projects);
-    }
-    let mut table = Table::with_header(&["NAME", "TEAM", "DELETED", "KEPT UNTIL", "ID"]);
-    for DeletedComposeProject { id, name, team, deleted_at, kept_until } in projects {
-        let deleted = ago(Some(deleted_at.0), chrono::Utc::now());
-        table.row([
-            name,
-            team,
-            deleted,
-            kept_until.0.format("%Y-%m-%d %H:%M UTC").to_string(),
-            id.to_string(),
-        ]);
-    }
-    context.table(&table)
+    let header = ["NAME", "TEAM", "DELETED", "KEPT UNTIL", "ID"];
+    context.list(json, projects, header, |project| {
+        let DeletedComposeProject { id, name, team, deleted_at, kept_until } = project;
+        [name, team, age(deleted_at), time(kept_until), id.to_string()]
+    })
 }
 
 /// `current` finds the project's name, which an ID makes unnecessary.

@@ -5,18 +5,13 @@ use controller_api::{
 };
 use kit_terminal::Table;
 
+use crate::arguments::options::Json;
 use crate::compose::{apply, failed, found};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::logs::merged;
-use crate::render::ago;
-
-#[derive(Debug, clap::Args)]
-pub(super) struct JsonArg {
-    #[arg(long)]
-    pub(super) json: bool,
-}
+use crate::render::age;
 
 async fn fetch(name: &str, context: &Context<'_>) -> Result<(Controller, ComposeProject)> {
     let controller = context.controller()?;
@@ -24,27 +19,18 @@ async fn fetch(name: &str, context: &Context<'_>) -> Result<(Controller, Compose
     Ok((controller, project))
 }
 
-pub(super) async fn projects(args: &JsonArg, context: &mut Context<'_>) -> Result<()> {
+pub(super) async fn projects(args: &Json, context: &mut Context<'_>) -> Result<()> {
     let projects = context.controller()?.compose_projects().await.map_err(failed)?;
-    if args.json {
-        return context.json(&projects);
-    }
-    let mut table = Table::with_header(&["NAME", "TEAM", "SERVICES", "REVISION", "LAST OPERATION"]);
-    for ComposeProject { name, team, services, revisions, operation, .. } in projects {
+    let header = ["NAME", "TEAM", "SERVICES", "REVISION", "LAST OPERATION"];
+    context.list(args.json, projects, header, |project| {
+        let ComposeProject { name, team, services, revisions, operation, .. } = project;
         let revision = revisions.first().map(|it| it.number.to_string()).unwrap_or_default();
         let operation = operation.map(|it| format!("{} ({})", it.action, it.status));
-        table.row([
-            name,
-            team,
-            services.len().to_string(),
-            revision,
-            operation.unwrap_or_default(),
-        ]);
-    }
-    context.table(&table)
+        [name, team, services.len().to_string(), revision, operation.unwrap_or_default()]
+    })
 }
 
-pub(super) async fn services(name: &str, args: &JsonArg, context: &mut Context<'_>) -> Result<()> {
+pub(super) async fn services(name: &str, args: &Json, context: &mut Context<'_>) -> Result<()> {
     let (_, project) = fetch(name, context).await?;
     if args.json {
         return context.json(&project.services);
@@ -78,14 +64,14 @@ fn state(service: &ComposeService) -> String {
     }
 }
 
-pub(super) async fn history(name: &str, args: &JsonArg, context: &mut Context<'_>) -> Result<()> {
+pub(super) async fn history(name: &str, args: &Json, context: &mut Context<'_>) -> Result<()> {
     let (_, project) = fetch(name, context).await?;
     if args.json {
         return context.json(&project.revisions);
     }
     let mut table = Table::with_header(&["REVISION", "CREATED", "AUTHOR", "DESCRIPTION"]);
     for revision in &project.revisions {
-        let created = ago(Some(revision.created_at.0), chrono::Utc::now());
+        let created = age(revision.created_at);
         table.row([
             &revision.number.to_string(),
             &created,

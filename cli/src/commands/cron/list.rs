@@ -1,21 +1,19 @@
 //! The tables of schedules and runs.
 
 use controller_api::{Run, Schedule, short_id};
-use kit_terminal::Table;
 
-use crate::account::time;
 use crate::context::Context;
 use crate::error::Result;
-use crate::render::{ago, go_duration};
+use crate::render::{age, go_duration, time};
 
-pub(super) fn schedules(schedules: &[Schedule], context: &mut Context<'_>) -> Result<()> {
+pub(super) fn schedules(all: &[Schedule], json: bool, context: &mut Context<'_>) -> Result<()> {
     let header = ["ID", "SCHEDULE", "TIME ZONE", "SOURCE", "NEXT RUN", "LAST RUN", "COMMAND"];
-    let (mut table, now) = (Table::with_header(&header), chrono::Utc::now());
-    for Schedule { id, settings, from_app_json, next_run_at, last_run, .. } in schedules {
-        let last = last_run.as_ref().map(|run| {
-            format!("{}, {}", run.state, ago(Some(run.created_at.0), now).to_lowercase())
-        });
-        table.row([
+    context.list(json, all, header, |schedule| {
+        let Schedule { id, settings, from_app_json, next_run_at, last_run, .. } = schedule;
+        let last = last_run
+            .as_ref()
+            .map(|run| format!("{}, {}", run.state, age(run.created_at).to_lowercase()));
+        [
             short_id(id).to_owned(),
             settings.schedule.clone(),
             settings.timezone.clone().unwrap_or_default(),
@@ -27,23 +25,21 @@ pub(super) fn schedules(schedules: &[Schedule], context: &mut Context<'_>) -> Re
             },
             last.unwrap_or_else(|| "none".to_owned()),
             settings.command.clone(),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }
 
-pub(super) fn runs(runs: &[Run], context: &mut Context<'_>) -> Result<()> {
+pub(super) fn runs(runs: &[Run], json: bool, context: &mut Context<'_>) -> Result<()> {
     let header =
         ["ID", "SCHEDULE", "DUE", "STATE", "EXIT", "ATTEMPT", "DURATION", "COMMAND", "DETAIL"];
-    let mut table = Table::with_header(&header);
     let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
-    for run in runs {
+    context.list(json, runs, header, |run| {
         let duration = run.started_at.zip(run.finished_at).map(|(start, end)| {
             go_duration(std::time::Duration::from_secs(
                 (end.0 - start.0).num_seconds().unsigned_abs(),
             ))
         });
-        table.row([
+        [
             short_id(&run.id).to_owned(),
             or_dash(run.schedule.as_deref().map(|id| short_id(id).to_owned())),
             run.due_at.map_or_else(|| format!("{} (manual)", time(run.created_at)), time),
@@ -53,7 +49,6 @@ pub(super) fn runs(runs: &[Run], context: &mut Context<'_>) -> Result<()> {
             or_dash(duration),
             run.command.chars().take(40).collect(),
             run.error.as_deref().unwrap_or_default().replace(char::is_control, " "),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }

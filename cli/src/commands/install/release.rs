@@ -70,5 +70,5 @@ async fn step(
     let sources = context.environment.release_sources.unwrap_or_default().replace('\r', "");
     let (script, sources) = (shell_command(&[SCRIPT]), shell_command(&[&sources]));
     let variables = format!("export download_script={script} release_sources={sources}\n");
-    host.step_with_variables(&variables, words, context).await
+    host.step_with(&variables, words, tokio::io::empty(), context).await
 }

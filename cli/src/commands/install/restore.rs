@@ -87,7 +87,7 @@ impl Restore {
                 progress.hide();
             }
         });
-        let result = host.step_with_input(&words, input, context).await;
+        let result = host.step_with("", &words, input, context).await;
         progress.hide();
         result
     }

@@ -90,18 +90,7 @@ impl Ssh {
         words: &[&str],
         context: &mut Context<'_>,
     ) -> Result<Result<Facts, Failure>> {
-        self.step_with_input(words, tokio::io::empty(), context).await
-    }
-
-    /// `variables` is a line of bash that precedes the script.
-    pub(super) async fn step_with_variables(
-        &self,
-        variables: &str,
-        words: &[&str],
-        context: &mut Context<'_>,
-    ) -> Result<Result<Facts, Failure>> {
-        let input = variables.as_bytes().chain(SCRIPT.as_bytes());
-        self.run(&[&["bash", "-s", "--"], words].concat(), input, context).await
+        self.step_with("", words, tokio::io::empty(), context).await
     }
 
     /// The IPv4 address that `ssh` connects to, according to its configuration and this machine's resolver.
@@ -115,13 +104,15 @@ impl Ssh {
     }
 
     /// The input follows the script, of which bash reads no more than it runs.
-    pub(super) async fn step_with_input(
+    /// The shell reads `variables` before the script.
+    pub(super) async fn step_with(
         &self,
+        variables: &str,
         words: &[&str],
         input: impl AsyncRead + Unpin,
         context: &mut Context<'_>,
     ) -> Result<Result<Facts, Failure>> {
-        let input = SCRIPT.as_bytes().chain(input);
+        let input = variables.as_bytes().chain(SCRIPT.as_bytes()).chain(input);
         self.run(&[&["bash", "-s", "--"], words].concat(), input, context).await
     }
 

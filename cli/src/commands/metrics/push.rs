@@ -9,7 +9,7 @@ use crate::context::Context;
 use crate::error::Result;
 use crate::error::requests::metrics_failed;
 use crate::receiver::read_url_and_headers;
-use crate::render::{ago, parse_seconds};
+use crate::render::{age, parse_seconds};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -87,7 +87,7 @@ fn read(set: Set, context: &mut Context<'_>) -> Result<MetricsPushSettings> {
 }
 
 fn describe(push: &MetricsPush) -> Table {
-    let when = |at: Timestamp| ago(Some(at.0), chrono::Utc::now()).to_lowercase();
+    let when = |at: Timestamp| age(at).to_lowercase();
     let state = match (push.failures, push.pushed_at) {
         (0, None) => "waiting".to_owned(),
         (0, Some(_)) => "ok".to_owned(),

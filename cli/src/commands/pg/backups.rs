@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use controller_api::{BaseBackup, DatabaseBackups, JobState, Mount, Release, RestoreDrill};
+use controller_api::{
+    BaseBackup, DatabaseBackups, JobState, Mount, Release, RestoreDrill, Timestamp,
+};
 use kit_backup::age::Identity;
 use kit_ids::ReleaseId;
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Storage};
 use kit_terminal::Table;
-use kit_units::format_size;
 use tokio::time::{Instant, sleep};
 
 use super::fork;
@@ -19,6 +20,7 @@ use crate::context::Context;
 use crate::database::all_databases;
 use crate::database::postgres::PROVIDER;
 use crate::error::{Error, Result};
+use crate::render::{binary_size, precise_time};
 use crate::{deploy, role};
 
 const APP: &str = "postgres-backup";
@@ -128,12 +130,12 @@ async fn show(controller: &Controller, json: bool, context: &mut Context<'_>) ->
 fn text(backups: &DatabaseBackups) -> String {
     let mut table = Table::with_header(&["BASE BACKUP", "SIZE"]);
     for base in &backups.bases {
-        table.row([restorable_from(base), size(base.bytes)]);
+        table.row([restorable_from(base), binary_size(base.bytes)]);
     }
     let bases =
         if backups.bases.is_empty() { "No base backup yet.\n".to_owned() } else { table.render() };
-    let until = backups.archived_until.map(|until| format!(", up to {}", time(until.0)));
-    let (wal, until) = (size(backups.wal_bytes), until.unwrap_or_default());
+    let until = backups.archived_until.map(|until| format!(", up to {}", precise_time(until)));
+    let (wal, until) = (binary_size(backups.wal_bytes), until.unwrap_or_default());
     let encryption = if backups.encrypted { "on" } else { "off" };
     let drill = drill_text(backups.drill.as_ref());
     let shared = format!(
@@ -150,30 +152,22 @@ fn text(backups: &DatabaseBackups) -> String {
             server.name.clone(),
             server.version.clone(),
             server.bases.first().map(restorable_from).unwrap_or_default(),
-            server.archived_until.map(|until| time(until.0)).unwrap_or_default(),
-            size(bytes),
+            server.archived_until.map(precise_time).unwrap_or_default(),
+            binary_size(bytes),
             drill_text(server.drill.as_ref()),
         ]);
     }
     format!("The platform's server:\n{shared}\nThe servers of teams:\n{}", table.render())
 }
 
-fn time(time: DateTime<Utc>) -> String {
-    time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
-}
-
-fn size(bytes: u64) -> String {
-    format_size(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
 /// It is rounded up, so that the time can be restored as it is shown.
 fn restorable_from(base: &BaseBackup) -> String {
-    time(base.finished_at.0 + TimeDelta::seconds(1))
+    precise_time(Timestamp(base.finished_at.0 + TimeDelta::seconds(1)))
 }
 
 fn drill_text(drill: Option<&RestoreDrill>) -> String {
     let Some(drill) = drill else { return "none yet".to_owned() };
-    let at = time(drill.at.0);
+    let at = precise_time(drill.at);
     match drill.error {
         Some(_) => format!("{at}, failed"),
         None => format!("{at}, {} databases read in {} s", drill.databases, drill.seconds),

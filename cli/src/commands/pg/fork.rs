@@ -12,7 +12,7 @@ use super::backups;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::database::postgres::{Database, PROVIDER, names};
-use crate::database::{POSTGRES, current_env, fork};
+use crate::database::{POSTGRES, Selection, current_env, fork};
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,8 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
     let Some(at) = args.at else {
-        return fork::run(&POSTGRES, (&args.from, db), args.yes, context).await;
+        let db = Selection { engine: &POSTGRES, name: db };
+        return fork::run(db, &args.from, args.yes, context).await;
     };
     let controller = context.controller()?;
     let source_env = current_env(&controller, &args.from).await?;

@@ -6,7 +6,7 @@ use controller_api::{RedisSettings, RedisSettingsChange};
 use kit_units::{Bytes, parse_binary_size};
 
 use crate::context::Context;
-use crate::database::{Attached, REDIS};
+use crate::database::{Attached, Selection};
 use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
@@ -27,8 +27,8 @@ pub(crate) struct Args {
     json: bool,
 }
 
-pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>) -> Result<()> {
-    let Attached { controller, app, id, .. } = Attached::find(&REDIS, db, context).await?;
+pub(super) async fn run(args: Args, db: Selection<'_>, context: &mut Context<'_>) -> Result<()> {
+    let Attached { controller, app, id, .. } = Attached::find(db, context).await?;
     let change = RedisSettingsChange {
         maxmemory_policy: args.policy,
         keyspace_events: args.keyspace_events,

@@ -12,7 +12,7 @@ use crate::context::Context;
 use crate::deploy::{self, release_id};
 use crate::error::Result;
 use crate::lossless::Lossless;
-use crate::render::{self, ago};
+use crate::render::{self, age};
 
 /// Length of an abbreviated commit hash.
 const SHORT_HASH: usize = 10;
@@ -64,7 +64,7 @@ impl History {
             ("Number", has_numbers && !by_number),
             ("Description", has_numbers),
         ];
-        let (failed, now) = (self.failed(), chrono::Utc::now());
+        let failed = self.failed();
         let rows = self.releases.iter().map(|release| {
             let status = match &release.id {
                 id if *id == self.current => "current",
@@ -73,21 +73,20 @@ impl History {
             };
             let meta = |key: &str| release.meta.get(key).cloned().unwrap_or_default();
             let commit = meta("git.commit").chars().take(SHORT_HASH).collect();
-            let created = ago(release.created_at.map(|at| at.0), now);
+            let (created, author) = (age(release.created_at), author(release));
             [
                 release.label(),
                 release_id(release),
                 created,
                 status.to_owned(),
                 commit,
-                author(release),
+                if is_terminal && author.is_empty() { "unknown".to_owned() } else { author },
                 release.label(),
                 release.description.clone(),
             ]
         });
-        let titles = columns
-            .map(|(title, _)| if is_terminal { title.to_uppercase() } else { title.to_owned() });
-        render::table(std::array::from_fn(|at| (titles[at].as_str(), columns[at].1)), rows)
+        let columns = columns.map(|(text, is_shown)| (render::title(text, is_terminal), is_shown));
+        render::table(columns, rows)
     }
 
     /// Releases whose deployments all failed.

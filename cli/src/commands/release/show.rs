@@ -4,7 +4,7 @@ use controller_api::{Release, parse_release_number};
 use kit_terminal::Table;
 
 use super::secrets;
-use crate::connection::Controller;
+use crate::connection::{Controller, optional_in_app};
 use crate::context::Context;
 use crate::deploy::{self, release_id};
 use crate::error::{Error, NOT_FOUND, Result};
@@ -31,7 +31,7 @@ pub(super) async fn run(
         }
         None => {
             let (controller, app) = context.controller_and_app()?;
-            let release = deploy::current_as(&controller, &app).await?;
+            let release = optional_in_app(controller.app_release_as(&app).await)?;
             let missing = || Error::verbatim(NOT_FOUND).hint(format!("{app} has no release yet"));
             (controller, release.ok_or_else(missing)?)
         }

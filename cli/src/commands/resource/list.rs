@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use controller_api::{Resource, ResourceUsage, resource_variables as variables};
 use futures_util::future::join_all;
-use kit_terminal::Table;
 use kit_units::format_size;
 use tokio::time::timeout;
 
@@ -13,7 +12,7 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::database::resource::{id_of, provider_id};
 use crate::error::Result;
-use crate::render::ago;
+use crate::render::{self, age};
 use crate::{deploy, role};
 
 /// How long the list waits for the size of a resource.
@@ -60,28 +59,33 @@ pub(super) async fn run(json: bool, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn print(entries: Vec<Entry>, has_variables: bool, context: &mut Context<'_>) -> Result<()> {
-    let mut header = vec!["ID", "Provider ID", "Provider Name", "Size"];
-    header.extend(has_variables.then_some("Variable"));
-    header.extend(["Engine", "Version", "Hosts", "Last Backup"]);
-    let (mut table, mut problems) = (Table::with_header(&header), Vec::new());
-    for Entry { resource, provider_name, variables, usage } in entries {
-        let id = id_of(&resource);
-        let size = usage.as_ref().map(|usage| format_size(usage.bytes));
+    let is_terminal = context.is_terminal();
+    let columns = [
+        ("ID", true),
+        ("Provider ID", !is_terminal),
+        (if is_terminal { "Provider" } else { "Provider Name" }, true),
+        ("Size", true),
+        ("Variable", has_variables),
+        ("Engine", true),
+        ("Version", true),
+        ("Hosts", true),
+        ("Last Backup", true),
+    ];
+    let columns = columns.map(|(text, is_shown)| (render::title(text, is_terminal), is_shown));
+    let mut problems = Vec::new();
+    let rows = entries.into_iter().map(|entry| {
+        let Entry { resource, provider_name: name, variables, usage } = entry;
+        let id = context.id(&id_of(&resource)).to_owned();
+        let provider = provider_id(&resource).to_owned();
+        let size = usage.as_ref().map(|usage| format_size(usage.bytes)).unwrap_or_default();
         let usage = usage.unwrap_or_default();
         problems.extend(usage.problem.map(|why| format!("Resource {id}: {why}.")));
-        let backup = usage.backed_up_at.map(|at| ago(Some(at.0), chrono::Utc::now()));
-        let mut row =
-            vec![id, provider_id(&resource).to_owned(), provider_name, size.unwrap_or_default()];
-        row.extend(has_variables.then(|| variables.join(",")));
-        row.extend([
-            usage.engine,
-            usage.version,
-            usage.hosts.join(","),
-            backup.unwrap_or_default(),
-        ]);
-        table.row(row.iter().map(|cell| if cell.is_empty() { "-" } else { cell }));
-    }
-    context.table(&table)?;
+        let (variables, hosts) = (variables.join(","), usage.hosts.join(","));
+        let backup = age(usage.backed_up_at);
+        [id, provider, name, size, variables, usage.engine, usage.version, hosts, backup]
+            .map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
+    });
+    context.table(&render::table(columns, rows))?;
     problems.iter().try_for_each(|problem| context.stderr(problem))
 }
 

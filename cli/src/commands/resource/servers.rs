@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use controller_api::{ClientError, TeamServer, TeamServerChange};
-use kit_terminal::Table;
 use kit_units::Bytes;
 
 use crate::context::Context;
@@ -30,15 +29,11 @@ fn failed(error: ClientError) -> Error {
 /// `flynn resource servers`
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let servers = context.controller()?.team_servers().await.map_err(failed)?;
-    if json {
-        return context.json(&servers);
-    }
     let header =
         ["NAME", "TEAM", "PROVIDER", "VERSION", "KIND", "MEMORY", "DISK", "REPLICAS", "DATABASES"];
-    let mut table = Table::with_header(&header);
-    for server in servers {
+    context.list(json, servers, header, |server| {
         let size = |bytes| if bytes == 0 { String::new() } else { Bytes(bytes).to_string() };
-        table.row([
+        [
             server.name,
             server.team,
             server.provider,
@@ -48,9 +43,8 @@ pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
             size(server.disk),
             server.replicas.to_string(),
             server.resources.len().to_string(),
-        ]);
-    }
-    context.table(&table)
+        ]
+    })
 }
 
 /// `flynn resource resize`

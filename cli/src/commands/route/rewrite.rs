@@ -3,7 +3,7 @@
 
 use controller_api::{RateLimit, Route};
 
-use crate::connection::Controller;
+use crate::connection::{Controller, optional_in_app};
 use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
 
@@ -73,12 +73,8 @@ impl Flags {
             return Ok(());
         }
         // Maintenance mode came with the same version.
-        match controller.maintenance(app).await.map_err(Error::from) {
-            Err(error) if error.is_missing() && !error.is_about_the_app() => {
-                Err(Error::unsupported("--redirect-to and --strip-prefix"))
-            }
-            other => other.map(drop),
-        }
+        let found = optional_in_app(controller.maintenance(app).await)?;
+        found.map(drop).ok_or_else(|| Error::unsupported("--redirect-to and --strip-prefix"))
     }
 
     /// Waits until the routers have applied the options. Fails if the controller has ignored one.

@@ -12,7 +12,7 @@ use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::job::policies;
-use crate::render::ago;
+use crate::render::age;
 
 /// The decisions that `--status` shows without `--json`.
 const DECISIONS: usize = 20;
@@ -155,9 +155,9 @@ pub(super) async fn status(json: bool, context: &mut Context<'_>) -> Result<()> 
     }
     context.table(&table)?;
     if !scaling.decisions.is_empty() {
-        let (mut table, now) = (Table::with_header(&["TIME", "DECISION"]), chrono::Utc::now());
+        let mut table = Table::with_header(&["TIME", "DECISION"]);
         for decision in scaling.decisions.iter().take(DECISIONS) {
-            table.row([ago(Some(decision.created_at.0), now), decision.to_string()]);
+            table.row([age(decision.created_at), decision.to_string()]);
         }
         context.print(&format!("\n{}", table.render()))?;
     }
@@ -185,9 +185,7 @@ pub(super) async fn warn_if_autoscaled(
 
 fn failed(error: ClientError) -> Error {
     match Error::from(error) {
-        error if error.is_missing() && !error.is_about_the_app() => {
-            Error::unsupported("sleeping and autoscaling")
-        }
+        error if error.is_missing_in_app() => Error::unsupported("sleeping and autoscaling"),
         error => error,
     }
 }

@@ -1,12 +1,12 @@
 //! Invitations and password resets. The link alone goes to stdout.
 
 use controller_api::{Invitation, IssuedInvitation, NewInvitation, Role};
-use kit_terminal::Table;
 
-use crate::account::{self, link, role_on, time};
+use crate::account::{self, link, role_on};
 use crate::connection::{Controller, works_without_pin};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::render::time;
 
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Action {
@@ -91,16 +91,12 @@ pub(super) async fn list(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let invitations = controller.invitations().await?;
-    if json {
-        return context.json(&invitations);
-    }
-    let mut table = Table::with_header(&["ID", "EMAIL", "FOR", "INVITED BY", "EXPIRES"]);
-    for invitation in invitations {
+    let header = ["ID", "EMAIL", "FOR", "INVITED BY", "EXPIRES"];
+    context.list(json, invitations, header, |invitation| {
         let purpose = purpose(&invitation);
         let Invitation { id, email, invited_by, expires_at, .. } = invitation;
-        table.row([id, email, purpose, invited_by, time(expires_at)]);
-    }
-    context.table(&table)
+        [id, email, purpose, invited_by, time(expires_at)]
+    })
 }
 
 pub(super) async fn revoke(

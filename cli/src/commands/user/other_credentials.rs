@@ -4,11 +4,12 @@ use controller_api::{ClientError, OtherCredentials, Timestamp};
 use kit_terminal::Table;
 
 use super::invitations::purpose;
-use crate::account::{rights, time};
+use crate::account::rights;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
+use crate::render::time;
 
 pub(super) async fn run(
     revoke: bool,

@@ -12,6 +12,8 @@ use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::requests::job_failed;
 use crate::error::{Error, Result};
+use crate::render::time;
+use crate::terminal::{expand_id, is_short_id};
 use crate::{app, deploy, role};
 
 pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_>) -> Result<()> {
@@ -149,7 +151,7 @@ pub(super) fn kept_notice(app: &str, name: impl std::fmt::Display, removed: &[Vo
     match removed.iter().find_map(|volume| volume.kept_until) {
         Some(until) => format!(
             "You can restore it until {}: flynn -a {app} volume restore {name}",
-            until.0.format("%Y-%m-%d %H:%M UTC")
+            time(until)
         ),
         None => "The volume was never used, so there were no files.".to_owned(),
     }
@@ -189,7 +191,12 @@ pub(super) async fn restore(
 /// The output matches the original client's, because scripts parse it.
 pub(super) async fn decommission(id: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let id = id.parse().map_err(|_| Error::msg(format!("invalid volume ID {id:?}")))?;
+    let id = if is_short_id(id) {
+        let all = existing(&controller, &app).await?;
+        expand_id("volume", id, all.into_iter().filter_map(|volume| volume.id))?
+    } else {
+        id.parse().map_err(|_| Error::msg(format!("invalid volume ID {id:?}")))?
+    };
     let volume = Volume { id: Some(id), ..Volume::default() };
     let volume = controller.decommission_volume(&app, &volume).await?;
     let at = volume.decommissioned_at.map(|at| at.0.format("%F %T%.6f +0000 UTC").to_string());

@@ -9,6 +9,7 @@ use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::deploy;
 use crate::error::Result;
+use crate::render::time;
 
 /// Fills empty cells, because scripts count columns.
 const NONE: &str = "-";
@@ -42,7 +43,7 @@ pub(super) async fn current(json: bool, context: &mut Context<'_>) -> Result<()>
     let header = ["ID", "TYPE", "PATH", "SIZE", "HOST", "IN USE BY", "SHARED AS"];
     let mut table = Table::with_header(&header[..header.len() - usize::from(!has_names)]);
     for (volume, name) in rows {
-        table.row(row(&volume, &jobs).into_iter().chain(has_names.then_some(name)));
+        table.row(row(&volume, &jobs, context).into_iter().chain(has_names.then_some(name)));
     }
     context.table(&table)?;
     match unused {
@@ -101,20 +102,23 @@ async fn shared_mounts(
     rows
 }
 
-fn row(volume: &Volume, jobs: &[Job]) -> [String; 6] {
+fn row(volume: &Volume, jobs: &[Job], context: &Context<'_>) -> [String; 6] {
     let holders = jobs.iter().filter(|job| {
         job.state.is_some_and(|state| state.is_active())
             && volume.id.as_ref().is_some_and(|id| job.volumes.contains(id))
             && (volume.name.is_empty() || job.process_type == volume.job_type)
     });
-    let holders: Vec<&str> = holders.filter_map(|job| Some(job.id.as_ref()?.as_str())).collect();
+    let holders = holders.filter_map(|job| {
+        let id = job.id.as_ref()?.as_str();
+        Some(if context.is_terminal() && !job.name.is_empty() { &job.name } else { id })
+    });
     [
-        or_none(volume.id.as_ref().map_or("", |id| id.as_str())),
+        or_none(volume.id.as_ref().map_or("", |id| context.id(id.as_str()))),
         or_none(&volume.job_type),
         or_none(&volume.path),
         size(volume),
         or_none(volume.host_id.as_ref().map_or("", |id| id.as_str())),
-        or_none(&holders.join(",")),
+        or_none(&Vec::from_iter(holders).join(",")),
     ]
 }
 
@@ -145,12 +149,7 @@ pub(super) async fn removed(json: bool, context: &mut Context<'_>) -> Result<()>
     let (controller, app) = context.controller_and_app()?;
     let mut volumes = existing(&controller, &app).await?;
     volumes.retain(|volume| volume.kept_until.is_some());
-    if json {
-        return context.json(&volumes);
-    }
-    let mut table = Table::with_header(&REMOVED_COLUMNS);
-    volumes.iter().for_each(|volume| table.row(removed_row(volume)));
-    context.table(&table)
+    context.list(json, &volumes, REMOVED_COLUMNS, removed_row)
 }
 
 /// The volumes of deleted apps whose data still exists.
@@ -176,9 +175,6 @@ fn removed_row(volume: &Volume) -> [String; 5] {
         if volume.name.is_empty() { volume.path.clone() } else { volume.name.clone() },
         size(volume),
         volume.host_id.as_ref().map(ToString::to_string).unwrap_or_default(),
-        volume
-            .kept_until
-            .map(|until| until.0.format("%Y-%m-%d %H:%M UTC").to_string())
-            .unwrap_or_default(),
+        volume.kept_until.map(time).unwrap_or_default(),
     ]
 }

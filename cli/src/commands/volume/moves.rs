@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use controller_api::{MoveStep, NewVolumeMove, Volume, VolumeMove};
+use controller_api::{MoveStep, NewVolumeMove, Volume, VolumeMove, short_id};
+use kit_ids::VolumeId;
 use kit_terminal::Table;
 
 use super::existing;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::render::time;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// How often in a row the controller may be unavailable while a move is followed.
@@ -41,7 +43,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
     let started = if args.cancel {
         let unfinished = moves.iter().filter(|it| {
             it.finished_at.is_none()
-                && it.volumes.iter().any(|it| it.label == name || it.source.as_str() == name)
+                && it.volumes.iter().any(|it| it.label == name || is_id(&it.source, name))
         });
         let unfinished: Vec<&VolumeMove> = unfinished.collect();
         let [found] = unfinished[..] else {
@@ -76,12 +78,16 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
     context.stderr(format!("The source is retained on {from}: flynn -a {app} volume removed"))
 }
 
-fn choose(volumes: &[Volume], app: &str, name: &str) -> Result<kit_ids::VolumeId> {
+fn is_id(id: &VolumeId, text: &str) -> bool {
+    [id.as_str(), short_id(id.as_str())].contains(&text)
+}
+
+fn choose(volumes: &[Volume], app: &str, name: &str) -> Result<VolumeId> {
     let name = name.strip_suffix('/').unwrap_or(name);
     let live = volumes.iter().filter(|it| it.decommissioned_at.is_none());
     let mut found = live.filter_map(|it| {
         let at = format!("{}:{}", it.job_type, it.path);
-        it.id.clone().filter(|id| [id.as_str(), it.label().as_str(), at.as_str()].contains(&name))
+        it.id.clone().filter(|id| is_id(id, name) || it.label() == name || at == name)
     });
     let problem = match (found.next(), found.next()) {
         (Some(id), None) => return Ok(id),
@@ -139,7 +145,7 @@ pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         let detail: Vec<&str> = item.error.iter().chain(&item.note).map(String::as_str).collect();
         for volume in &item.volumes {
             table.row([
-                item.created_at.0.format("%Y-%m-%d %H:%M UTC").to_string(),
+                time(item.created_at),
                 volume.label.clone(),
                 volume.source.to_string(),
                 item.from.to_string(),

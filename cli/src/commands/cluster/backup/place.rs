@@ -7,11 +7,11 @@ use std::time::Duration;
 use kit_backup::{BackupName, expired_backups};
 use kit_storage::Storage;
 use kit_terminal::Table;
-use kit_units::format_size;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::error::Result;
+use crate::render::binary_size;
 
 /// A partial file that has not been written for this long belongs to a command that was killed.
 pub const ABANDONED_AFTER: Duration = Duration::from_secs(6 * 60 * 60);
@@ -53,7 +53,7 @@ impl Place {
         }
         let mut table = Table::with_header(&["NAME", "SIZE"]);
         for (name, size) in backups {
-            table.row([name.file_name(), format_size(i64::try_from(size).unwrap_or(i64::MAX))]);
+            table.row([name.file_name(), binary_size(size)]);
         }
         context.table(&table)
     }

@@ -1,18 +1,16 @@
 //! `flynn cluster backup schedule`: backups that the cluster makes and tests by itself.
 
-use chrono::Utc;
 use controller_api::{
     BackupSchedule, BackupScheduleUpdate, BackupSettings, ClientError, Run, short_id,
 };
 use kit_storage::BUCKET_VARIABLES;
 use kit_terminal::Table;
 
-use crate::account::time;
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::job::wait::wait_for;
-use crate::render::ago;
+use crate::render::{age, time};
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -172,7 +170,7 @@ fn show(schedule: &BackupSchedule, json: bool, context: &mut Context<'_>) -> Res
 }
 
 fn describe(run: &Run) -> String {
-    let when = run.finished_at.map(|at| format!(" {}", ago(Some(at.0), Utc::now())));
+    let when = run.finished_at.map(|at| format!(" {}", age(at)));
     let error =
         run.error.as_ref().map(|error| format!(": {}", error.replace(char::is_control, " ")));
     let (when, error) = (when.unwrap_or_default(), error.unwrap_or_default());

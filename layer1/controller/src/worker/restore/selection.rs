@@ -1,6 +1,6 @@
 //! The stage that decides what is restored, and refuses what would fail before anything is created.
 
-use controller_api::{OperationMessage, RestoreRequest, SavedVolume};
+use controller_api::{OperationMessage, RestoreRequest, SavedVolume, short_id};
 use kit_backup::Backup;
 
 use super::archive::Archive;
@@ -173,7 +173,8 @@ fn select(
 
 impl Part {
     fn is_named(&self, name: &str) -> bool {
-        name == self.id || name == self.label.trim_end_matches('/') || name == self.label
+        [self.id.as_str(), short_id(&self.id), &self.label, self.label.trim_end_matches('/')]
+            .contains(&name)
     }
 }
 

@@ -195,7 +195,10 @@ async fn no_text_of_a_copy_opens_a_database_of_the_original() {
     world.post("/apps/shop/schedules", &schedule.to_string()).await.ok();
     world.back_up().await;
 
-    world.restore(&RestoreRequest { only: vec!["postgres".to_owned()], ..copy("shop") }).await;
+    let resources = api.provider_resources("postgres").await.unwrap();
+    let own = resources.iter().find(|it| it.env["PGPASSWORD"] == old["PGPASSWORD"]).unwrap();
+    let short = controller_api::short_id(own.id.as_ref().unwrap().as_str()).to_owned();
+    world.restore(&RestoreRequest { only: vec![short], ..copy("shop") }).await;
     let release = api.app_release("shop-restored").await.unwrap();
     let url = &release.env["DATABASE_URL"];
     let file = String::from_utf8(files::get(&release, path).unwrap().content).unwrap();
