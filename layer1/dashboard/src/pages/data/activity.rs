@@ -48,7 +48,7 @@ impl<T: Default> Section<T> {
 struct ActivityPage {
     page: AppPage,
     can_manage: bool,
-    is_postgres: bool,
+    has_statistics: bool,
     can_have_reader: bool,
     /// The path of the database's page.
     back: String,
@@ -100,9 +100,9 @@ async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
     page.require(Role::Deployer)?;
     let Attached { id, provider, resource } = Attached::find(&page, &id).await?;
     let engine = DatabaseEngine::find(&provider).ok_or(Error::NotFound)?;
-    let (api, app, is_postgres) = (&page.api, &page.app.name, engine == DatabaseEngine::POSTGRES);
+    let (api, app, has_statistics) = (&page.api, &page.app.name, engine != DatabaseEngine::REDIS);
     let slow =
-        async { if is_postgres { api.slow_queries(app, &id).await } else { Ok(Vec::new()) } };
+        async { if has_statistics { api.slow_queries(app, &id).await } else { Ok(Vec::new()) } };
     let (sessions, slow, log, urls) = tokio::join!(
         Section::read(api.resource_sessions(app, &id)),
         Section::read(slow),
@@ -114,7 +114,7 @@ async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
     render(&ActivityPage {
         page,
         can_manage,
-        is_postgres,
+        has_statistics,
         can_have_reader: engine != DatabaseEngine::REDIS,
         back,
         command,
