@@ -17,8 +17,8 @@ use crate::sandbox;
 const SKIPPED: &str = "skipped: ";
 /// A test prints this if the machine lacks a feature, such as IPv6.
 const UNSUPPORTED: &str = "unsupported: ";
-/// After this many seconds, a test is considered hung.
-const TIME_LIMIT: &str = "1800";
+/// After this many seconds, a test is considered hung. On slow CPUs, the controller's tests take about half of that.
+const TIME_LIMIT: &str = "3600";
 const EXCERPT_LINES: usize = 120;
 
 /// The output of each test's latest run, and a second file if it passed.

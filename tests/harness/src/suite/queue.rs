@@ -6,7 +6,20 @@ use super::scenarios::Needs;
 use super::selection::Test;
 
 /// Calls `execute` for each test in a thread of its own, and returns the results in the order of completion.
+///
+/// Scenarios start after the last program has exited. Each connection to a program's PostgreSQL server is a session, and
+/// with autogroups, Linux gives a session as much CPU time as all host daemons of a scenario together. On a slow machine,
+/// those then need minutes to fetch a layer.
 pub(super) fn run<T: Send>(
+    tests: Vec<Test>,
+    slots: usize,
+    execute: impl Fn(Test) -> T + Sync,
+) -> Vec<T> {
+    let (scenarios, programs) = tests.into_iter().partition(|test| test.is_scenario);
+    [programs, scenarios].into_iter().flat_map(|all| run_together(all, slots, &execute)).collect()
+}
+
+fn run_together<T: Send>(
     mut waiting: Vec<Test>,
     slots: usize,
     execute: impl Fn(Test) -> T + Sync,
@@ -52,6 +65,18 @@ fn next(waiting: &[Needs], running: &[Needs], slots: usize) -> Option<usize> {
 mod tests {
     use super::Needs::{Cluster, Machine, Slot};
     use super::*;
+    use crate::suite::selection::Program;
+
+    #[test]
+    fn scenarios_follow_all_programs() {
+        let tests = [(Cluster, true), (Slot, false), (Machine, true), (Slot, false)];
+        let tests = tests.map(|(needs, is_scenario)| {
+            let program =
+                Program { name: String::new(), executable: "".into(), directory: "".into() };
+            Test { name: String::new(), program, arguments: Vec::new(), needs, is_scenario }
+        });
+        assert_eq!(run(tests.into(), 3, |test| test.is_scenario), [false, false, true, true]);
+    }
 
     #[test]
     fn tests_start_only_when_their_needs_are_met() {

@@ -15,7 +15,7 @@ const MOSTLY_WAITING: [&str; 3] = ["cli/flynn", "controller/api", "dashboard/pag
 #[derive(Clone, Debug)]
 pub(super) struct Program {
     /// `PACKAGE/TARGET`.
-    name: String,
+    pub(super) name: String,
     pub(super) executable: PathBuf,
     /// The crate's directory, in which Cargo would run the program.
     pub(super) directory: PathBuf,
