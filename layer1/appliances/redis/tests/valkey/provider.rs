@@ -84,7 +84,9 @@ impl Platform {
         let output = client.args(["--no-raw", "-u", &url]).stdin(script).output().await.unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
         assert!(output.status.success() && !printed.contains("(error)"), "{printed}");
-        printed
+        // The client prints the duration of a command that takes half a second or more.
+        let is_duration = |line: &&str| line.starts_with('(') && line.ends_with("s)\n");
+        printed.split_inclusive('\n').filter(|line| !is_duration(line)).collect()
     }
 
     async fn removed(&self) -> Vec<RemovedResource> {
