@@ -187,11 +187,11 @@ async fn a_watcher_that_reads_nothing_gets_an_error_and_delays_no_other() {
     let mut stream = open(&server, "/services/web").await;
     let first = read_until(&mut stream, "\"current\"").await;
     assert!(first.contains("current"));
-    // Far more than the socket buffers of both sides hold.
-    let long = "x".repeat(200_000);
     for round in 0..150 {
+        // The first 10 MB are twice what the socket buffers hold. The watcher's queue counts events of any size.
+        let padding = "x".repeat(if round < 50 { 200_000 } else { 0 });
         let instance =
-            Instance::new("tcp", "10.0.0.1:80").with_meta("n", &format!("{round}{long}"));
+            Instance::new("tcp", "10.0.0.1:80").with_meta("n", &format!("{round}{padding}"));
         with_timeout(
             "a write beside a blocked watcher",
             server.client.put_instance("web", &instance),
