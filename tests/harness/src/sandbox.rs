@@ -274,6 +274,18 @@ pub(crate) fn kill_with_parent(command: &mut Command) {
     };
 }
 
+/// Starts the command in a new session. With autogroups, Linux divides CPU time equally among sessions, and every
+/// PostgreSQL connection is one.
+pub(crate) fn give_own_cpu_share(command: &mut Command) {
+    // SAFETY: the closure makes one system call, which is async-signal-safe and takes no arguments.
+    unsafe {
+        command.pre_exec(|| {
+            libc::setsid();
+            Ok(())
+        })
+    };
+}
+
 pub(crate) fn die_with_parent() -> anyhow::Result<()> {
     // SAFETY: prctl with these arguments only sets a flag of this process.
     if unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) } != 0 {

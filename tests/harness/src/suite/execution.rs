@@ -161,6 +161,7 @@ impl Runner<'_> {
         }
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         sandbox::kill_with_parent(&mut command);
+        sandbox::give_own_cpu_share(&mut command);
         let (started, clock) = (Instant::now(), CpuClock::start());
         let status = command.status().context("cannot start the sandbox")?;
 
