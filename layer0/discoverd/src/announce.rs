@@ -151,7 +151,11 @@ async fn put(client: &Client, instance: &Instance) -> Result<(), DiscoverdError>
 }
 
 impl Announcer {
-    fn register(&self, client: Client, instance: Instance) {
+    fn register(&self, client: Client, mut instance: Instance) {
+        // The scheduler reports a job as up once its service has an instance with the job's ID.
+        if !self.config.job_id.is_empty() {
+            instance = instance.with_meta("FLYNN_JOB_ID", &self.config.job_id);
+        }
         let tasks = self.tasks.child("registration");
         tasks.spawn_until_stop("beat", Registration::beat(client.clone(), instance.clone()));
         // The announcer runs once, so there is no earlier registration.

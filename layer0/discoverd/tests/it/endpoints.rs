@@ -149,6 +149,8 @@ async fn the_host_is_notified_when_the_leader_is_known_and_when_dns_has_started(
         dns: server.running.addrs[1].to_string(),
     };
     assert_eq!(host.first_notification().await, want);
+    let instances = async || server.ask("GET", "/services/discoverd/instances", "").await.body;
+    until("its instance names its job", async || instances().await.contains("host1-j")).await;
     server.stop().await;
     host.tasks.shutdown(TIMEOUT).await;
 }
