@@ -10,6 +10,7 @@
 mod announce;
 mod callers;
 mod config;
+mod departures;
 mod disk_recovery;
 mod dns;
 mod etcd;

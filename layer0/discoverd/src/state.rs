@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use discoverd_registry::{
-    Answer, Command, InstanceRef, LeaderStatus, LeaseConfig, LeasedRegistry, LogIndex, Refusal,
-    Registration, Registry, Snapshot,
+    Answer, Command, Instance, InstanceRef, LeaderStatus, LeaseConfig, LeasedRegistry, LogIndex,
+    Refusal, Registration, Registry, Snapshot,
 };
 use kit_clock::Clock;
 use parking_lot::{Mutex, MutexGuard};
 
+use crate::departures::Departures;
 use crate::hub::{Hub, Kinds, Subscription};
 
 /// One entry of the log.
@@ -33,12 +34,13 @@ pub(crate) struct State {
 struct Inner {
     leased: LeasedRegistry,
     hub: Hub,
+    departures: Departures,
 }
 
 impl State {
     pub(crate) fn new(clock: Arc<dyn Clock>, leases: LeaseConfig) -> Self {
-        let inner =
-            Inner { leased: LeasedRegistry::new(Registry::new(), leases), hub: Hub::default() };
+        let leased = LeasedRegistry::new(Registry::new(), leases);
+        let inner = Inner { leased, hub: Hub::default(), departures: Departures::default() };
         Self { inner: Mutex::new(inner), clock }
     }
 
@@ -64,6 +66,7 @@ impl State {
                 }
             }
         }
+        inner.departures.record(&events, now);
         inner.hub.publish(&events);
         results
     }
@@ -72,6 +75,7 @@ impl State {
     pub(crate) fn replace(&self, snapshot: Snapshot) {
         let mut inner = self.lock();
         let events = inner.leased.replace(snapshot);
+        inner.departures.record(&events, self.clock.mono());
         inner.hub.publish(&events);
     }
 
@@ -81,6 +85,11 @@ impl State {
 
     pub(crate) fn read<T>(&self, read: impl FnOnce(&Registry) -> T) -> T {
         read(self.lock().leased.registry())
+    }
+
+    /// Whether such a job of a group has stopped recently.
+    pub(crate) fn has_departed(&self, matches: impl Fn(&Instance) -> bool) -> bool {
+        self.lock().departures.recent(self.clock.mono()).any(matches)
     }
 
     pub(crate) fn applied(&self) -> LogIndex {

@@ -52,9 +52,11 @@ fn member(
 ) -> Option<Vec<IpAddr>> {
     let (group, name) = (names.group.as_ref()?, text(name));
     let mut addresses = zone.members(team, group.as_str(), &name);
+    let is_single_label = !name.contains('.') && !matches!(name.as_str(), "" | "localhost");
+    let is_reserved = is_single_label || names.dotted.contains(&name);
     // A job may bind to its own names, and finds its replicas by them.
     if names.has_stable_addresses
-        && !addresses.is_empty()
+        && (!addresses.is_empty() || is_reserved && zone.had_member(team, group.as_str(), &name))
         && !names.own.contains(&name)
         && let Some(address) = zone.stable_address(group.as_str(), &name)
     {
@@ -62,8 +64,7 @@ fn member(
     }
     // A job is registered only after its process has started.
     addresses.extend(names.own.contains(&name).then_some(asker));
-    let is_single_label = !name.contains('.') && !matches!(name.as_str(), "" | "localhost");
-    (!addresses.is_empty() || is_single_label || names.dotted.contains(&name)).then_some(addresses)
+    (!addresses.is_empty() || is_reserved).then_some(addresses)
 }
 
 /// The name in lower case, without the final dot.

@@ -163,17 +163,17 @@ impl Zone {
     }
 
     /// The addresses of the jobs that have a short name in the group with this ID.
-    pub(super) fn members(&self, own_team: &str, group: &str, name: &str) -> Vec<IpAddr> {
-        let has_name = |instance: &Instance| {
-            let meta = |key| instance.registration.meta.get(key).map_or("", String::as_str);
-            meta(INSTANCE_GROUP) == group
-                && meta(INSTANCE_TEAM) == own_team
-                && meta(INSTANCE_SHORT_NAMES).split(',').any(|other| other == name)
-        };
+    pub(super) fn members(&self, team: &str, group: &str, name: &str) -> Vec<IpAddr> {
         self.state.read(|registry| {
-            let members = registry.instances(GROUPS_SERVICE).filter(|it| has_name(it));
+            let all = registry.instances(GROUPS_SERVICE);
+            let members = all.filter(|it| has_name(it, team, group, name));
             members.filter_map(|instance| endpoint(instance)?.ip).collect()
         })
+    }
+
+    /// Whether a job with that name has stopped recently.
+    pub(super) fn had_member(&self, team: &str, group: &str, name: &str) -> bool {
+        self.state.has_departed(|it| has_name(it, team, group, name))
     }
 
     /// The stable address of a short name in the group with this ID.
@@ -196,6 +196,13 @@ impl Zone {
     pub(super) fn serial(&self) -> u32 {
         u32::try_from(self.clock.wall().since_epoch().as_secs()).unwrap_or(u32::MAX)
     }
+}
+
+fn has_name(instance: &Instance, team: &str, group: &str, name: &str) -> bool {
+    let meta = |key| instance.registration.meta.get(key).map_or("", String::as_str);
+    meta(INSTANCE_GROUP) == group
+        && meta(INSTANCE_TEAM) == team
+        && meta(INSTANCE_SHORT_NAMES).split(',').any(|other| other == name)
 }
 
 fn times_out(instance: &Instance) -> bool {

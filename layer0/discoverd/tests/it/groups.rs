@@ -2,9 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use axum::extract::State;
-use discoverd::{ClusterDomain, Config, DnsConfig};
+use discoverd::{ClusterDomain, Config, Deps, DnsConfig};
 use discoverd_api::{Instance, ServiceConfig, ServiceMeta};
 use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
@@ -15,7 +16,7 @@ use kit_tasks::Tasks;
 use serde_json::{Value, json};
 use tokio::net::{TcpListener, UdpSocket};
 
-use crate::support::{Server, config, until, with_timeout};
+use crate::support::{ManualClock, Server, config, until, with_timeout};
 
 const SHOP: &str = "0f0e0d0c-1111-4222-8333-000000000001";
 const BLOG: &str = "0f0e0d0c-1111-4222-8333-000000000002";
@@ -25,6 +26,7 @@ const PUBLIC: &str = "203.0.113.7";
 struct World {
     tasks: Tasks,
     server: Server,
+    clock: Arc<ManualClock>,
     known: Arc<Mutex<AllowedCallers>>,
     _dir: tempfile::TempDir,
 }
@@ -43,14 +45,16 @@ impl World {
         let recursors = vec![crate::dns::recursor(&tasks, 7).await];
         let domain =
             ClusterDomain { name: "flynn.test".to_owned(), addrs: vec![[192, 0, 2, 80].into()] };
-        let server = Server::start(Config {
+        let config = Config {
             dns: Some(DnsConfig { listen: SocketAddr::from(([127, 0, 0, 1], 0)), recursors }),
             notify: Some(format!("http://{}/host/discoverd", host.addr())),
             domain: Some(domain),
             ..config(dir.path())
-        })
-        .await;
-        let world = Self { tasks, server, known, _dir: dir };
+        };
+        let clock = Arc::new(ManualClock::default());
+        let deps = Deps { clock: Arc::clone(&clock) as _, ..Deps::default() };
+        let server = Server::start_with(config, deps).await;
+        let world = Self { tasks, server, clock, known, _dir: dir };
         // Until the host has responded once, every query is forwarded.
         let first = world.job(2, "default", &json!({"group": SHOP}));
         until("the host's response", async || world.resolve(first, "db").await == "NXDOMAIN").await;
@@ -185,5 +189,28 @@ async fn other_members_get_the_stable_address_of_a_name_with_jobs() {
     world.member("127.0.0.4", "default", SHOP, "db").await;
     assert_eq!(world.resolve(web, "db").await, "247.28.198.201");
     assert_eq!(world.resolve(db, "db").await, "127.0.0.4");
+    world.stop().await;
+}
+
+#[tokio::test]
+async fn a_name_resolves_while_its_only_job_is_replaced() {
+    let world = World::start().await;
+    let names = |group| json!({"group": group, "has_stable_addresses": true});
+    let web = world.job(3, "default", &names(SHOP));
+    world.member("192.0.2.1", "default", SHOP, "db,former.example.com").await;
+    let id = Instance::new("tcp", "192.0.2.1:0").id;
+    world.server.client.remove_instance(GROUPS_SERVICE, &id).await.unwrap();
+    world.clock.advance(Duration::from_secs(119));
+    assert_eq!(world.resolve(web, "db").await, "247.28.198.201");
+    assert_eq!(world.resolve(web, "former.example.com").await, PUBLIC);
+    for other in [
+        world.job(4, "default", &names(BLOG)),
+        world.job(5, "other", &names(SHOP)),
+        world.job(6, "default", &json!({"group": SHOP})),
+    ] {
+        assert_eq!(world.resolve(other, "db").await, "NXDOMAIN", "from {other}");
+    }
+    world.clock.advance(Duration::from_secs(1));
+    assert_eq!(world.resolve(web, "db").await, "NXDOMAIN");
     world.stop().await;
 }
