@@ -43,14 +43,26 @@ const FIXED_SETTINGS: &str = "SELECT set_config(name, value, false) FROM (VALUES
      ('quote_all_identifiers', 'off'), ('lock_timeout', '0'), ('transaction_timeout', '0'), ('jit', 'off')) \
      wanted (name, value) WHERE current_setting(name, true) IS NOT NULL";
 /// Each table and sequence with the statement that reads it. A partition counts towards its root, because the hash of
-/// an enum differs between databases. An extension's own rows depend on its version.
+/// an enum differs between databases. An extension's table counts if the owner `$1` can change it, because a dump omits
+/// the built-in rows. Those depend on the extension's version, and the copy has the default one.
 const RELATIONS: &str = "SELECT relkind = 'S', coalesce(pg_partition_root(c.oid), c.oid::regclass)::text, \
      CASE relkind WHEN 'S' THEN format('SELECT last_value, is_called FROM %s', c.oid::regclass) \
      ELSE format('COPY %s %s TO STDOUT', c.oid::regclass, ( \
        SELECT '(' || string_agg(quote_ident(attname), ', ' ORDER BY attname) || ')' FROM pg_attribute \
        WHERE attrelid = c.oid AND attnum > 0 AND NOT attisdropped AND attgenerated = '')) END \
      FROM pg_class c WHERE c.oid >= 16384 AND relkind IN ('r', 'S') AND relpersistence <> 't' \
-     AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e')";
+     AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_extension e ON e.oid = refobjid \
+       WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e' AND NOT ( \
+         has_table_privilege($1::name, c.oid, 'INSERT, UPDATE, DELETE') \
+         AND (extname, extversion) IN (SELECT name, default_version FROM pg_available_extensions)))";
+/// The objects of the owner `$1` that it has added to an extension, which keeps them out of a dump. An extension's own
+/// objects belong to the superuser.
+const EXTENSION_MEMBERS: &str = "SELECT format('a dump omits %1$s %2$s: run ALTER EXTENSION %3$I DROP %1$s %2$s', \
+       type, identity, extname) \
+     FROM pg_depend d JOIN pg_extension e ON e.oid = d.refobjid JOIN pg_shdepend s USING (classid, objid), \
+       pg_identify_object(classid, objid, 0) \
+     WHERE d.deptype = 'e' AND s.deptype = 'o' AND pg_get_userbyid(s.refobjid) = $1 \
+     AND dbid = (SELECT oid FROM pg_database WHERE datname = current_database()) LIMIT 20";
 /// A row for each MiB, which is 512 pages. The pages themselves differ, because a restore fills holes with zeros.
 const LARGE_OBJECTS: &str = "COPY (SELECT m.oid, part, hash FROM pg_largeobject_metadata m, \
      generate_series(0, coalesce((SELECT max(pageno) FROM pg_largeobject WHERE loid = m.oid), 0) / 512) part, \
@@ -118,11 +130,12 @@ impl Server<'_> {
             ),
         });
         let session = self.enter().await?;
+        let members = rows(&session, EXTENSION_MEMBERS, &[user]).await?;
         let extensions = rows(&session, "SELECT extname::text FROM pg_extension", &[]).await?;
         Ok(Inventory {
             bytes: row.get::<_, i64>(0).unsigned_abs(),
             minimum_version: row.get::<_, i32>(1).unsigned_abs(),
-            obstacles: obstacles.collect(),
+            obstacles: obstacles.chain(members.iter().map(|row| row.get(0))).collect(),
             extensions: extensions.iter().map(|row| row.get(0)).collect(),
             locale: row.get(2),
             settings: self.settings().await?,
@@ -247,7 +260,7 @@ async fn contents(
     owner: &str,
 ) -> Result<BTreeMap<String, String>, tokio_postgres::Error> {
     let (mut contents, mut tables) = (BTreeMap::new(), BTreeMap::<String, Checksum>::new());
-    for row in session.query(RELATIONS, &[]).await? {
+    for row in session.query(RELATIONS, &[&owner]).await? {
         let (name, statement): (&str, &str) = (row.get(1), row.get(2));
         if row.get::<_, bool>(0) {
             let state = session.query_one(statement, &[]).await?;

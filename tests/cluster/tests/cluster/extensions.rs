@@ -44,6 +44,17 @@ fn documented_extensions_are_created_and_copied() {
 
         platform.flynn(&["-a", copy, "pg", "fork", app])?;
         platform.flynn(&["-a", copy, "pg", "credentials", "rotate"])?;
+
+        // No dump has PostGIS's built-in rows, so a move would undo the first change.
+        let relocate = || platform.flynn(&["-a", app, "pg", "move", "--dedicated", "-y"]);
+        platform.sql(app, "UPDATE spatial_ref_sys SET auth_srid = 0 WHERE srid = 27700")?;
+        let refusal = relocate().err().context("a move has undone a change")?;
+        ensure!(format!("{refusal:#}").contains("spatial_ref_sys"), "{refusal:#}");
+        let repair = "UPDATE spatial_ref_sys SET auth_srid = srid WHERE srid = 27700; \
+                      INSERT INTO spatial_ref_sys (srid) VALUES (990001)";
+        platform.sql(app, repair)?;
+        relocate()?;
+
         let query = "SELECT (SELECT count(*) FROM pg_extension WHERE extname <> 'plpgsql'), \
                      ST_AsText(place), vector_norm(embedding), name \
                      FROM places, topology, users WHERE email = 'user@example.com'";

@@ -55,5 +55,15 @@ async fn a_locked_database_is_copied_and_compared() {
 
     step(&shop, MoveStep::Unlock).await;
     run(&shop, "INSERT INTO audit VALUES ('open again')").await.unwrap();
+
+    let objects = "CREATE EXTENSION tcn; CREATE TABLE t (); CREATE VIEW v AS SELECT; \
+                   CREATE FUNCTION f() RETURNS int RETURN 1";
+    run(&shop, objects).await.unwrap();
+    for object in ["TABLE t", "VIEW v", "FUNCTION f"] {
+        run(&shop, &format!("ALTER EXTENSION tcn ADD {object}")).await.unwrap();
+        let obstacles = step(&shop, MoveStep::Inspect).await.obstacles.concat();
+        run(&shop, obstacles.split_once(": run ").expect(object).1).await.unwrap();
+    }
+    assert_eq!(step(&shop, MoveStep::Inspect).await.obstacles, [""; 0]);
     server.stop().await;
 }
