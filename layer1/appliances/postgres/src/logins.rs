@@ -3,7 +3,7 @@
 //! Their names and passwords are derived from the owner's. So nothing is stored outside the server, and a rotation
 //! changes them too.
 
-use appliance_provider::{Database, DatabaseLogin, LoginRequest, Result, failure};
+use appliance_provider::{ApiError, Database, DatabaseLogin, LoginRequest, Result, failure};
 use tokio_postgres::Client;
 
 use crate::databases::{connect, force, order, rows};
@@ -19,6 +19,9 @@ pub(crate) const CLOSE_FUNCTIONS: &str = include_str!("logins/functions.sql");
 const HAS_PRIVILEGES: &str = "SELECT FROM pg_shdepend, pg_database d WHERE datname = $2 AND deptype = 'a' \
      AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = $1) \
      AND (dbid = d.oid OR (classid, objid) = (d.tableoid, d.oid)) LIMIT 1";
+/// Some of the policies that name the role `$1`.
+const POLICIES: &str = "SELECT format('%I on %s', polname, polrelid::regclass) FROM pg_policy \
+     JOIN pg_roles r ON r.oid = ANY (polroles) WHERE rolname = $1 ORDER BY 1 LIMIT 10";
 const READER_CONNECTIONS: u16 = 20;
 const CONSOLE_CONNECTIONS: u16 = 5;
 /// How long a console's password is accepted. Its job may have to fetch an image first.
@@ -102,7 +105,17 @@ async fn add_reader(
 async fn remove_reader(target: Target<'_>, client: &Client, database: &Database) -> Result<()> {
     let user = reader(&database.user);
     if exists(client, &user).await? {
-        order(&enter(target, database).await?, &format!("DROP OWNED BY \"{user}\"")).await?;
+        // `DROP OWNED` would drop them, and a later login could read the rows that they hide.
+        let session = enter(target, database).await?;
+        let policies = rows(&session, POLICIES, &[&user]).await?;
+        if !policies.is_empty() {
+            let names = Vec::from_iter(policies.iter().map(|row| row.get::<_, &str>(0))).join(", ");
+            return Err(ApiError::validation_plain(format!(
+                "cannot remove the read-only login: drop or alter the policies that name it first ({names}). To lock its \
+                 users out now, run `flynn pg credentials rotate`"
+            )));
+        }
+        order(&session, &format!("DROP OWNED BY \"{user}\"")).await?;
     }
     retire(target, client, &user).await
 }

@@ -96,7 +96,7 @@ impl Roles {
     /// Rewrites the roles of a `CREATE POLICY`, and returns `None` if none is left. Other statements are unchanged.
     pub(super) fn policy(&self, sql: String, report: &mut Report) -> Option<String> {
         let Some((head, listed, tail)) = split_policy(&sql) else { return Some(sql) };
-        let mut roles = Vec::new();
+        let (mut roles, mut missing) = (Vec::new(), Vec::new());
         for written in listed {
             let role = written.trim_matches('"');
             let app = role.split('_').next().unwrap_or_default();
@@ -107,11 +107,12 @@ impl Roles {
                 Some(reader) if is_own && role == logins::reader(app) => {
                     roles.push(quote_identifier(reader));
                 }
-                _ => {
-                    let policy = format!("{head} TO {written}");
-                    report.warn("not restored", &policy, "this database has no such login");
-                }
+                _ => missing.push(written),
             }
+        }
+        let outcome = if roles.is_empty() { "not restored" } else { "restored without this role" };
+        for role in missing {
+            report.warn(outcome, &format!("{head} TO {role}"), "this database has no such login");
         }
         (!roles.is_empty()).then(|| format!("{head} TO {}{tail}", roles.join(", ")))
     }

@@ -12,7 +12,7 @@ use tokio_postgres::NoTls;
 use tokio_postgres::error::SqlState;
 
 use super::roles::{PUBLIC, Roles};
-use super::script::{Item, Script, Statement};
+use super::script::{Item, Script, Statement, split_identifier};
 use super::session::Session;
 use super::statement::{Action, classify};
 use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, downgrade, one_line};
@@ -172,7 +172,7 @@ impl Upload {
             self.execute(logins::CLOSE_FUNCTIONS).await?;
             if hid_tables {
                 self.session.report.note(
-                    "the dump has no privileges for the read-only login: repeat your REVOKE statements for the restored tables",
+                    "the dump has no privileges for the read-only login: repeat your REVOKE and GRANT statements for the restored tables",
                 );
             }
         }
@@ -225,6 +225,9 @@ impl Upload {
         let words: Vec<_> = words.iter().map(String::as_str).collect();
         if matches!(words[..], ["create" | "refresh" | "revoke", ..] | ["alter", "table", ..]) {
             self.session.resume().await;
+        }
+        if let Some((name, _)) = sql.strip_prefix("CREATE SCHEMA ").and_then(split_identifier) {
+            self.adopt_schema(&name).await.map_err(|error| self.failed(&sql, &error))?;
         }
         let Some(sql) = self.roles.policy(sql, &mut self.session.report) else { return Ok(()) };
         let result = match classify(&sql, &words) {
@@ -285,6 +288,16 @@ impl Upload {
             Err(error) if self.mode == Mode::Lenient => self.session.warn(&sql, &error),
             Err(error) => return Err(self.failed(&sql, &error)),
             Ok(()) => {}
+        }
+        Ok(())
+    }
+
+    /// A schema that exists already is reused, but gets the dump's privileges like a new one.
+    async fn adopt_schema(&mut self, name: &str) -> Result<(), tokio_postgres::Error> {
+        let query = "SELECT oid FROM pg_catalog.pg_namespace WHERE nspname = $1::text";
+        if let Some(row) = self.session.client.query_opt(query, &[&name]).await? {
+            let schema: u32 = row.try_get(0)?;
+            self.old_objects.retain(|object| *object != schema);
         }
         Ok(())
     }

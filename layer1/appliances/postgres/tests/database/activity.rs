@@ -82,6 +82,11 @@ async fn a_read_only_login_reads_old_and_new_tables_until_it_is_removed() {
     run(&shop, "CREATE TABLE later AS SELECT 3 AS n").await;
     assert_eq!(query(&reader, "TABLE later").await.unwrap(), ["3"]);
 
+    let owner = &shop.env["PGUSER"];
+    run(&shop, &format!("CREATE POLICY few ON later AS RESTRICTIVE TO \"{owner}_read\"")).await;
+    let refusal = provider.login(&shop, LoginRequest::RemoveReadOnly).await.unwrap_err();
+    assert!(refusal.to_string().contains("few on public.later"), "{refusal}");
+    run(&shop, "DROP POLICY few ON later").await;
     assert_eq!(login(&shop, LoginRequest::RemoveReadOnly).await, None);
     assert!(query(&reader, "SELECT 1").await.is_err());
     let left = "SELECT rolname FROM pg_roles WHERE rolname LIKE '%\\_read' AND rolcanlogin";

@@ -88,6 +88,7 @@ async fn restores_forks_and_rotations_do_not_widen_access() {
     let (expected, dump) = (privileges(&shop).await, server.dump(&shop).await);
     let reader = server.login(&shop, LoginRequest::GetReadOnly).await.unwrap();
     run(&shop, "CREATE TABLE later ()").await;
+    run(&shop, &format!("GRANT USAGE ON SCHEMA hidden TO \"{}_read\"", shop.env["PGUSER"])).await;
     for mode in [Merge, Clean, Replace] {
         assert_eq!(server.restore(&shop, &dump, mode).await.unwrap(), "", "{mode:?}");
         assert_eq!(changes(&shop, &expected).await, [""; 0], "{mode:?}");
@@ -96,6 +97,7 @@ async fn restores_forks_and_rotations_do_not_widen_access() {
 
     let warning = server.restore(&fork, &dump, Replace).await.unwrap();
     assert!(warning.contains("not TO 2") && warning.lines().count() == 1, "{warning}");
+    assert!(warning.starts_with("restored without this role"), "{warning}");
     let lost = changes(&fork, &expected).await;
     // Default privileges that equal PostgreSQL's own are not stored.
     assert!(
