@@ -1,6 +1,7 @@
 //! `info`, `reset` and `tunnel` of an app's database, against a fake provider, discoverd and database servers.
 
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use appliance_api::provider::Provisioned;
@@ -28,6 +29,8 @@ struct Fixture {
     server: Server,
     tasks: Tasks,
     primary: Arc<Mutex<SocketAddr>>,
+    /// How often the state of the servers was requested.
+    queries: Arc<AtomicUsize>,
     /// The ids of the resources that the provider has reset.
     resets: Arc<Mutex<Vec<String>>>,
 }
@@ -47,7 +50,12 @@ impl Fixture {
             }
         };
         let (chosen, other, registered) = (instance.clone(), instance.clone(), instance);
-        let state = move || json!({"generation": 1, "init_wal": "0/00000000", "primary": chosen()});
+        let queries = Arc::<AtomicUsize>::default();
+        let counter = queries.clone();
+        let state = move || {
+            counter.fetch_add(1, Ordering::SeqCst);
+            json!({"generation": 1, "init_wal": "0/00000000", "primary": chosen()})
+        };
         let discoverd = Router::new()
             .route(
                 "/services/db/meta",
@@ -83,7 +91,7 @@ impl Fixture {
         for name in ["shop", "other"] {
             assert_eq!(server.post("/apps", &json!({"name": name}).to_string()).await.status, 200);
         }
-        Self { server, tasks, primary, resets }
+        Self { server, tasks, primary, queries, resets }
     }
 
     /// Stores a resource of `shop`.
@@ -210,10 +218,12 @@ async fn a_tunnel_reaches_only_the_current_primary_of_an_own_database() {
     assert_eq!(refusal.api_code(), Some(ErrorCode::RateLimited));
 
     let successor = start_database(&fixture.tasks, b'2').await;
+    fixture.queries.store(0, Ordering::SeqCst);
     *fixture.primary.lock().unwrap() = successor;
     for connection in open {
         assert_eq!(read_all(connection).await, b"1");
     }
+    assert!(fixture.queries.load(Ordering::SeqCst) < MAX_CONNECTIONS, "each connection polls");
     let mut next = api.connect_to_resource("shop", &id).await.unwrap();
     assert_eq!(next.read_u8().await.unwrap(), b'2');
     fixture.stop().await;

@@ -3,6 +3,7 @@
 //! The request contains no address: it is that of the primary in the state of the resource's servers. The database
 //! authenticates the client itself.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::Extension;
@@ -10,10 +11,13 @@ use axum::extract::{Path, Request};
 use axum::response::Response;
 use controller_api::Role;
 use controller_api::tunnel::{MAX_CONNECTIONS, PROTOCOL, relay};
+use futures_util::FutureExt as _;
+use futures_util::future::{BoxFuture, Shared, WeakShared};
 use http::header::UPGRADE;
 use kit_http::{ApiError, accept_upgrade};
 use kit_ids::AppId;
 use kit_shares::{Full, Share, Shares};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::find_of_app;
@@ -28,7 +32,7 @@ use crate::store;
 const MAX_TOTAL: usize = 400;
 const MAX_PER_TEAM: usize = 200;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a connection checks that its server is still the primary.
+/// How often to check that a server is still the primary.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Counts the open connections of each app and of each team.
@@ -92,10 +96,11 @@ pub(crate) async fn open(
     controller.tasks().clone().spawn_until_stop("tunnel", async move {
         let _slot = slot;
         let Ok(client) = upgrading.connection().await else { return };
+        let replaced = controller.shared::<Watches>().join(&controller, (service, address));
         tokio::select! {
             () = relay(client, server) => {}
             () = caller.revoked(&controller) => {}
-            () = until_replaced(&controller, &service, &address) => {}
+            () = replaced => {}
         }
     });
     Ok(response)
@@ -107,12 +112,32 @@ async fn connect(address: &str) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// The service of a database's servers, and the address of one of them.
+type Primary = (String, String);
+
+/// All connections to a server share one watch, so that a client's connection pool adds no load on discoverd.
+#[derive(Default)]
+struct Watches(Mutex<BTreeMap<Primary, WeakShared<BoxFuture<'static, ()>>>>);
+
+impl Watches {
+    fn join(&self, controller: &Controller, primary: Primary) -> Shared<BoxFuture<'static, ()>> {
+        let mut watches = self.0.lock();
+        watches.retain(|_, watch| watch.upgrade().is_some_and(|it| it.peek().is_none()));
+        if let Some(watch) = watches.get(&primary).and_then(WeakShared::upgrade) {
+            return watch;
+        }
+        let watch = until_replaced(controller.clone(), primary.clone()).boxed().shared();
+        watches.extend(watch.downgrade().map(|weak| (primary, weak)));
+        watch
+    }
+}
+
 /// Returns when another server is the primary. A lost host does not close its connections, and neither does every
 /// server that becomes a replica.
-async fn until_replaced(controller: &Controller, service: &str, address: &str) {
+async fn until_replaced(controller: Controller, (service, address): Primary) {
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if databases::primary_address(controller, service).await.is_ok_and(|now| now != address) {
+        if databases::primary_address(&controller, &service).await.is_ok_and(|now| now != address) {
             return;
         }
     }
