@@ -308,7 +308,10 @@ async fn up(
     }
     let unchanged = if args.force_recreate { change.unchanged(context).await? } else { Vec::new() };
     change.apply(&args.run, context).await?;
-    if unchanged.is_empty() { Ok(()) } else { jobs::restart(&project, &unchanged, context).await }
+    if unchanged.is_empty() {
+        return Ok(());
+    }
+    jobs::restart_running(status::find(&project, &unchanged, context).await?, context).await
 }
 
 fn parse_domain(text: &str) -> Result<ComposeDomain, String> {

@@ -35,8 +35,11 @@ pub(crate) async fn switch(
     let env = deploy::current(&controller, &app).await?.unwrap_or_default().env;
     let variable = request.name.as_deref().map_or(engine.marker.to_owned(), url_variable);
     let question = format!("{app} will use the copy; its current database is kept. Continue?");
-    if env.contains_key(&variable) && !yes && !context.confirm(&question)? {
-        return Ok(());
+    if env.contains_key(&variable) {
+        context.warn([format!("until {app} is deployed with the copy, its writes go to its current database and are not copied")])?;
+        if !yes && !context.confirm(&question)? {
+            return Ok(());
+        }
     }
     let done = operation::complete(request, context).await?;
     operation::report(&done, "Created", " and release", context)?;

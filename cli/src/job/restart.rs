@@ -17,9 +17,17 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
+    replace(&args.target.unwrap_or_default(), None, context).await
+}
+
+/// With `service`, messages name that compose service instead of its jobs.
+pub(crate) async fn replace(
+    target: &str,
+    service: Option<&str>,
+    context: &mut Context<'_>,
+) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let target = args.target.unwrap_or_default();
-    let request = || controller.restart(&app, &target);
+    let request = || controller.restart(&app, target);
     let deployment = requested::send(&controller, &app, context, request).await?;
     let restart = deployment.restart.clone().unwrap_or_default();
     context.warn(&restart.warnings)?;
@@ -35,7 +43,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let name = |job: &Job| if job.name.is_empty() { shown_id(job) } else { job.name.clone() };
     let names: Vec<String> = old_jobs().await?.iter().map(name).collect();
-    context.stderr(format!("Restarting {}...", names.join(", ")))?;
+    context.stderr(format!("Restarting {}...", service.unwrap_or(&names.join(", "))))?;
     deploy::finish(&controller, &app, &deployment, context)
         .await
         .map_err(|error| error.hint("check which jobs are running with `flynn ps -a`"))?;

@@ -377,10 +377,34 @@ async fn single_services_are_pulled_started_restarted_and_stopped() {
     assert!(setup.cluster.api().compose_project("shop").await.unwrap().revisions.is_empty());
     setup.succeeds("compose stop store").await;
     assert_eq!(counts().await, [0, 1]);
-    assert!(setup.succeeds("compose restart store").await.err.contains("store is not running"));
+    let refused = setup.fails("compose restart web store", "store: it is not running").await;
+    assert!(!refused.err.contains("Restarting"), "{refused:?}");
     setup.fails("compose exec -T nothing ls -l", "has no service \"nothing\"").await;
     setup.succeeds("compose up -y").await;
     assert_eq!(counts().await, [1, 1]);
+    setup.succeeds("compose stop").await;
+    setup.fails("compose restart", "no service is running").await;
+}
+
+#[tokio::test]
+async fn a_restart_names_the_service_and_says_whether_requests_are_held() {
+    let setup = Setup::start().await;
+    let yaml = "
+name: shop
+services:
+  api: {image: 'api:1', volumes: [/data], environment: {URL: 'postgres://postgres:s3cr3t-value@db/postgres'}}
+  site: {image: 'site:1', volumes: [/data], ports: ['8080:80']}
+  db: {image: 'postgres:17', environment: {POSTGRES_PASSWORD: s3cr3t-value}}
+";
+    setup.write("compose.yaml", yaml);
+    setup.succeeds("compose up -y --managed db").await;
+    for words in ["compose restart", "compose up -y --force-recreate"] {
+        let err = setup.succeeds(words).await.err;
+        for part in ["shop-api is unavailable", "Restarting api...", "holds requests for shop-site"]
+        {
+            assert!(err.contains(part) && !err.contains("web"), "{words}: {err}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -55,6 +55,7 @@ async fn the_command_that_a_fork_prints_returns_to_the_old_database() {
     let before = cluster.env("shop").await;
     let output = user.flynn("-a shop pg fork -y shop").await;
     assert_ne!(cluster.env("shop").await, before, "{output:?}");
+    assert!(output.err.contains("its writes go to its current database"), "{output:?}");
     let command = output
         .err
         .lines()

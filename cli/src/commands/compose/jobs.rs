@@ -145,16 +145,32 @@ pub(super) async fn restart(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let services = status::find(project, names, context).await?;
-    services.iter().filter(|_| !names.is_empty()).try_for_each(refuse_managed)?;
-    for ComposeService { name, app, jobs, .. } in services {
-        if jobs.desired > 0 || jobs.sleeping {
-            context.stderr(format!("{name}:"))?;
-            context.args.app = Some(app);
-            Box::pin(restart::run(parse(Vec::new())?, context)).await?;
-        } else if !names.is_empty() {
-            context
-                .stderr(format!("{name} is not running: `flynn compose up {name}` starts it."))?;
+    for service in services.iter().filter(|_| !names.is_empty()) {
+        refuse_managed(service)?;
+        if !is_running(service) {
+            let name = &service.name;
+            return Err(Error::msg(format!("cannot restart {name}: it is not running"))
+                .hint(format!("start it with `flynn compose up {name}`")));
         }
     }
+    if !services.iter().any(is_running) {
+        return Err(Error::msg(format!("cannot restart {project}: no service is running"))
+            .hint("start them with `flynn compose up`"));
+    }
+    restart_running(services, context).await
+}
+
+pub(super) async fn restart_running(
+    services: Vec<ComposeService>,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    for ComposeService { name, app, .. } in services.into_iter().filter(is_running) {
+        context.args.app = Some(app);
+        Box::pin(restart::replace("", Some(&name), context)).await?;
+    }
     Ok(())
+}
+
+fn is_running(service: &ComposeService) -> bool {
+    service.jobs.desired > 0 || service.jobs.sleeping
 }

@@ -138,7 +138,12 @@ fn release_lines(old: &Service, new: &Service) -> Vec<String> {
     ];
     list(&mut lines, "set", settings.iter().filter(|(_, differs)| *differs).map(|(key, _)| key));
     keys(&mut lines, "variables", &merge(&old.env, &new.env));
-    keys(&mut lines, "files", &merge(&old.files, &new.files));
+    let (copies, mounted): (BTreeMap<_, _>, _) =
+        merge(&old.files, &new.files).into_iter().partition(|(path, file)| {
+            file.as_ref().or(old.files.get(path)).is_some_and(|it| it.is_copy)
+        });
+    keys(&mut lines, "files", &mounted);
+    keys(&mut lines, "files, unless a job has written them:", &copies);
     for (path, mount) in merge(&old.mounts, &new.mounts) {
         lines.push(match mount {
             Some(it) if it.read_only => format!("volume {} at {path}, read-only", it.volume),

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use axum::extract::Path;
 use controller_api::{
-    App, Deployment, DeploymentStatus, Job, JobState, Release, Restart, RestartRequest, Strategy,
+    App, Deployment, DeploymentStatus, Job, JobState, Release, Restart, RestartRequest, RouteKind,
+    Strategy,
 };
 use kit_http::{ApiError, Json};
 
@@ -60,8 +61,11 @@ pub(crate) async fn post(
         return Err(no_target(&target, job.as_ref(), &release, &running));
     }
     let types: BTreeSet<&str> = jobs.iter().map(|job| job.process_type.as_str()).collect();
+    let mut routes = store::routes::of_app(change.tx(), &id).await?;
+    routes.retain(|route| route.kind != RouteKind::Udp);
+    let routed = Vec::from_iter(routes.iter().map(|route| route.service.as_str()));
     let mut warnings: Vec<String> =
-        types.iter().filter_map(|name| outage(&app, &release, name, &running)).collect();
+        types.iter().filter_map(|name| outage(&app, &release, name, &running, &routed)).collect();
     let skipped = release
         .processes
         .keys()
@@ -116,8 +120,15 @@ fn nothing_runs(target: &str) -> Error {
     ApiError::conflict(text).into()
 }
 
-/// The warning for a process type whose only job must stop before its replacement starts.
-fn outage(app: &App, release: &Release, name: &str, running: &[Job]) -> Option<String> {
+/// The warning for a process type whose only job must stop before its replacement starts. `routed` are the services of
+/// the app's routes that hold requests.
+fn outage(
+    app: &App,
+    release: &Release,
+    name: &str,
+    running: &[Job],
+    routed: &[&str],
+) -> Option<String> {
     let process = release.processes.get(name)?;
     let volume = process.persistent_volumes().next();
     let reason = match (volume, app.strategy) {
@@ -131,7 +142,9 @@ fn outage(app: &App, release: &Release, name: &str, running: &[Job]) -> Option<S
         (None, _) => return None,
     };
     let is_alone = running.iter().filter(|job| job.process_type == name).count() == 1;
-    let effect = match !app.is_system() && process.services().next().is_some() {
+    // The only process type of every compose service is `web`.
+    let name = if release.processes.len() == 1 { app.name.as_str() } else { name };
+    let effect = match process.services().any(|service| routed.contains(&service)) {
         true => format!("the router holds requests for {name}"),
         false => format!("{name} is unavailable"),
     };

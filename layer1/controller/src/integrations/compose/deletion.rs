@@ -20,10 +20,16 @@ pub(super) async fn data(db: &impl GenericClient, member: &Member) -> Result<Vec
     let own = member.database.as_ref().map(|it| &it.id);
     for resource in store::resources::of_app(db, &member.id).await? {
         // After a fork, the database's service also has the former one.
-        let is_former = member.state.kind == ComposeServiceKind::Database;
-        if resource.apps.len() == 1 || own == Some(&resource.id) || is_former {
+        let is_database = member.state.kind == ComposeServiceKind::Database;
+        if resource.apps.len() == 1 || own == Some(&resource.id) || is_database {
             let provider = resource.provider.as_ref().map_or("", |id| id.as_str());
-            data.push(format!("{} database", store::providers::find(db, provider).await?.name));
+            let engine = store::providers::find(db, provider).await?.name;
+            data.push(match &resource.id {
+                Some(id) if is_database && own != Some(&resource.id) => {
+                    format!("{engine} database {id} (replaced)")
+                }
+                Some(_) | None => format!("{engine} database"),
+            });
         }
     }
     data.sort();

@@ -124,13 +124,17 @@ async fn a_fork_moves_all_services_and_needs_a_role_on_all() {
     assert!(error.contains("requires the role admin on all services"), "{error}");
     assert_eq!(world.env("shop-web").await, before);
 
+    let old = world.api().app_resources("shop-web").await.unwrap().remove(0).id.unwrap();
     assert_eq!(fork(&world, &world.api()).await, None);
     let after = world.env("shop-worker").await;
     assert!(after["URL"] != before["URL"] && after == world.env("shop-web").await, "{after:?}");
     let plan = world.plan(&shop()).await;
     assert!(plan.services.iter().all(|it| it.details.is_empty()), "{plan:?}");
     let deletable = world.plan(&down(&[])).await.deletable;
-    assert_eq!(deletable[0].data, ["postgres database"; 2]);
+    assert_eq!(
+        deletable[0].data,
+        ["postgres database", &format!("postgres database {old} (replaced)")]
+    );
 }
 
 /// 0.4.0 recorded no database, and moved only the app that was forked.

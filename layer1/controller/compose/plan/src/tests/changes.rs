@@ -45,6 +45,16 @@ fn only_what_differs_is_changed() {
 }
 
 #[test]
+fn a_change_in_a_volume_is_conditional() {
+    let project = "a: {image: a, volumes: ['./f:/writable', './g:/fixed:ro']}";
+    let plan = |text| Case::new().file("f", text).file("g", text).accept(project).desired;
+    assert_eq!(
+        difference(&plan("old"), &plan("new"))[0].details,
+        ["set files /fixed", "set files, unless a job has written them: /writable"]
+    );
+}
+
+#[test]
 fn variables_that_the_file_did_not_change_are_not_edited() {
     let mut case = Case::new().file("f", "x");
     case.deploy(PROJECT);
