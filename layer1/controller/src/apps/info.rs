@@ -32,12 +32,16 @@ pub(crate) async fn get(
         Some(release) => Some(store::releases::find_any(&db, release.as_str()).await?),
         None => None,
     };
-    let (desired, _) = store::desired::of_app(&db, &app).await?;
+    // A deployment scales the current release down.
+    let desired = match store::deployments::running(&db, &id).await? {
+        Some(deployment) => store::deployments::find(&db, &deployment).await?.0.processes,
+        None => store::desired::of_app(&db, &app).await?.0.processes,
+    };
     let up = store::app_info::jobs_up(&db, &id).await?;
     let policies = store::scaling::processes(&db, Some(&id)).await?;
     let mut processes = BTreeMap::new();
     for name in release.iter().flat_map(|release| release.processes.keys()) {
-        let desired = desired.processes.get(name).copied().unwrap_or(0);
+        let desired = desired.get(name).copied().unwrap_or(0);
         if desired > 0 || !NOT_SCALED.contains(&name.as_str()) {
             let up = up.get(name).copied().unwrap_or(0);
             let sleeping = policies.iter().any(|it| it.name == *name && it.is_asleep());

@@ -63,6 +63,7 @@ pub(crate) async fn statuses(db: &impl GenericClient, apps: Vec<App>) -> Result<
     let mut facts: BTreeMap<_, _> = app_status::facts(db, &ids).await?.into_iter().collect();
     let mut found = app_status::job_problems(db, &ids).await?;
     found.extend(app_status::other_problems(db, &ids).await?);
+    found.extend(app_status::failed_services(db, &ids).await?);
     for (app, domain, pem) in app_status::own_certificates(db, &ids).await? {
         found.extend(expiry(domain, &pem).map(|problem| (app, problem)));
     }
@@ -112,13 +113,14 @@ fn expiry(domain: String, pem: &str) -> Option<AppProblem> {
     (end < now + EXPIRES_SOON).then_some(problem)
 }
 
-/// `problems` are sorted by their kind.
 fn state(facts: &Facts, problems: &[AppProblem]) -> AppState {
     // A sleeping process type has no jobs, but serves the next request.
     let is_down = facts.jobs.up == 0 && !facts.jobs.sleeping;
+    let stops_jobs =
+        |it: &AppProblem| it.kind < ProblemKind::Alert || it.subject == app_status::NOT_RESTARTED;
     match problems.first() {
         _ if facts.is_deploying => AppState::Deploying,
-        Some(worst) if worst.kind < ProblemKind::Alert && is_down => AppState::Failed,
+        Some(_) if is_down && problems.iter().any(stops_jobs) => AppState::Failed,
         Some(_) => AppState::Degraded,
         None if facts.in_maintenance => AppState::Maintenance,
         None if !facts.has_code => AppState::Empty,

@@ -16,6 +16,9 @@ const SELECTED: &str = "selected AS (SELECT id AS app_id, release_id FROM apps W
        WHERE deleted_at IS NULL AND value::int > 0 \
          AND (app_id, key) NOT IN (SELECT app_id, type FROM scaling_policies WHERE sleeping))";
 
+/// The subject of the problems of [`failed_services`].
+pub(crate) const NOT_RESTARTED: &str = "A job has failed, and is not restarted";
+
 #[derive(Default)]
 pub(crate) struct Facts {
     pub(crate) jobs: ProcessSummary,
@@ -29,7 +32,7 @@ pub(crate) struct Facts {
 
 pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, Facts)>> {
     let query = format!(
-        "WITH {SELECTED} SELECT app_id::text AS app_id, coalesce(desired, 0) AS desired, coalesce(up, 0) AS up, \
+        "WITH {SELECTED} SELECT app_id::text AS app_id, coalesce(goal, desired, 0) AS desired, coalesce(up, 0) AS up, \
            coalesce(releases.number, 0)::int8 AS number, coalesce(releases.description, '') AS description, \
            EXISTS (SELECT 1 FROM release_artifacts WHERE release_id = selected.release_id) AS has_code, \
            app_id IN (SELECT app_id FROM builds WHERE finished_at IS NULL \
@@ -42,6 +45,10 @@ pub(crate) async fn facts(db: &impl Db, apps: &[String]) -> Result<Vec<(AppId, F
              AND status = 'complete' AND restart IS NULL), releases.created_at) AS deployed_at \
          FROM selected \
          LEFT JOIN (SELECT app_id, sum(count)::int AS desired FROM wanted GROUP BY app_id) AS sums USING (app_id) \
+         LEFT JOIN (SELECT deployments.app_id, sum(value::int)::int AS goal \
+           FROM deployments JOIN releases AS new ON new.id = new_release_id, \
+             jsonb_each_text(nullif(deployments.processes, 'null')) \
+           WHERE finished_at IS NULL AND new.processes ? key GROUP BY 1) AS deploying USING (app_id) \
          LEFT JOIN (SELECT app_id, count(*)::int AS up FROM jobs WHERE state = 'up' AND number IS NOT NULL \
            AND type <> 'slugbuilder' GROUP BY app_id) AS running USING (app_id) \
          LEFT JOIN (SELECT id, number, description, created_at FROM releases) AS releases \
@@ -93,6 +100,28 @@ pub(crate) async fn job_problems(
     );
     let (crashes, memory) = (CRASH_WINDOW.as_secs_f64(), MEMORY_WINDOW.as_secs_f64());
     uncached::all(db, &query, params! { apps, crashes, memory, OUT_OF_MEMORY }, problem).await
+}
+
+/// Compose services with a job that has failed, whose policy is not to replace it. That counts until they are scaled or
+/// deployed, and for a day at most. Released clients reject an unknown kind of problem, so it is reported as an alert.
+pub(crate) async fn failed_services(
+    db: &impl Db,
+    apps: &[String],
+) -> Result<Vec<(AppId, AppProblem)>> {
+    let query = format!(
+        "WITH {SELECTED} SELECT app_id::text AS app_id, 'alert' AS kind, '' AS failure, \
+           '{NOT_RESTARTED}' AS subject, \
+           coalesce(host_error, 'exited with status ' || exit_status) AS cause \
+         FROM selected JOIN compose_services AS service USING (app_id) LEFT JOIN wanted USING (app_id), LATERAL ( \
+           SELECT host_error, exit_status FROM jobs WHERE app_id = selected.app_id AND release_id = selected.release_id \
+             AND type = 'web' AND jobs.state IN ('down', 'crashed', 'failed') AND updated_at > now() - interval '1 day' \
+             AND exit_status <> 0 AND {IS_CRASH} AND NOT EXISTS (SELECT 1 FROM jobs AS later \
+               WHERE (later.app_id, later.type, later.number) = (jobs.app_id, jobs.type, jobs.number) \
+               AND later.created_at > jobs.created_at) \
+           ORDER BY updated_at DESC LIMIT 1) AS last \
+         WHERE (service.state -> 'reduced' ->> 1)::int = coalesce(wanted.count, 0)"
+    );
+    uncached::all(db, &query, &[&apps], problem).await
 }
 
 /// A failed build or deployment counts until a newer one begins. If the app has code to run, it counts for a day at most.

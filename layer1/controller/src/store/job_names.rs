@@ -8,7 +8,7 @@ use kit_ids::AppId;
 
 use super::change::Change;
 use super::jobs::{COLUMNS, from_row, parse_id};
-use super::{Db, all, execute, one, rows, scalar};
+use super::{Db, all, execute, first, one, rows, scalar};
 use crate::error::Result;
 
 /// Selects the jobs of app `$1` that have the name or process type `$2`, or the UUID `$3`.
@@ -66,4 +66,12 @@ pub(crate) async fn running(db: &impl Db, app: &AppId, reference: &str) -> Resul
     );
     let uuid = rows::text_of(parse_id(reference).as_ref());
     all(db, &query, &[&app.as_str(), &reference, &uuid], from_row).await
+}
+
+/// The newest job with this name that has been sent to a host.
+pub(crate) async fn last_started(db: &impl Db, app: &AppId, name: &str) -> Result<Option<Job>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM jobs WHERE {MATCHES} AND cluster_id IS NOT NULL ORDER BY created_at DESC LIMIT 1"
+    );
+    first(db, &query, &[&app.as_str(), &name, &None::<&str>], from_row).await
 }

@@ -6,7 +6,7 @@ use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
 use super::encryption::columns::JOB_ARGS;
-pub(crate) use super::job_names::{resolve, running};
+pub(crate) use super::job_names::{last_started, resolve, running};
 use super::{
     AppFilter, Db, Keys, OF_APPS, PAGE, all, apps, job_names, key_and_size, one, rows, scalar,
     single_row, uncached,

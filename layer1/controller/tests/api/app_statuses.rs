@@ -129,3 +129,15 @@ async fn a_sleeping_app_is_not_down_and_a_stopped_one_does_not_sleep() {
     server.sql(r#"UPDATE formations SET processes = '{"web": 0}'"#).await;
     assert!(!server.api().app_status("shop").await.unwrap().jobs.sleeping);
 }
+
+#[tokio::test]
+async fn a_deployment_does_not_reduce_the_desired_count() {
+    let server = Server::start().await;
+    server.team_app("sales", "shop").await;
+    release(&server, 0).await;
+    let deployment = r#"INSERT INTO deployments (app_id, new_release_id, strategy, status, deploy_timeout, processes)
+        SELECT id, release_id, 'all-at-once', 'running', 1, '{"web": 2, "former": 1}' FROM apps WHERE name = 'shop'"#;
+    server.sql(deployment).await;
+    assert_eq!(server.api().app_status("shop").await.unwrap().jobs.desired, 2);
+    assert_eq!(server.api().app_info("shop").await.unwrap().processes["web"].desired, 2);
+}

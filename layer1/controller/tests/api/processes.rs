@@ -89,6 +89,14 @@ async fn jobs_get_the_lowest_free_name_and_are_found_by_it() {
     }
     let log = server.get("/apps/demo/log?job_id=web.9").await;
     assert!(log.field("message").starts_with("unknown job"), "{log:?}");
+
+    let waiting = |kind| Job { id: None, state: Some(JobState::Pending), ..new(kind) };
+    api.put_job(&Job { state: Some(JobState::Down), ..replacement }).await.unwrap();
+    for (kind, has_predecessor) in [("web", true), ("clock", false)] {
+        let name = api.put_job(&waiting(kind)).await.unwrap().name;
+        let log = server.get(&format!("/apps/demo/log?job_id={name}")).await;
+        assert_eq!(log.status == 400, !has_predecessor, "{name}: {log:?}");
+    }
     server.stop().await;
 }
 

@@ -113,8 +113,13 @@ pub(crate) async fn resolve_log_query(
     if value.is_empty() || store::jobs::parse_id(value).is_some() {
         return Ok(());
     }
-    let found = store::jobs::resolve(&controller.client().await?, app, value).await;
-    match crate::error::optional(found)? {
+    let db = controller.client().await?;
+    let mut found = crate::error::optional(store::jobs::resolve(&db, app, value).await)?;
+    // In a crash loop, the next job waits, and its predecessor has the output.
+    if found.as_ref().is_some_and(|job| job.id.is_none()) {
+        found = store::jobs::last_started(&db, app, value).await?.or(found);
+    }
+    match found {
         Some(job) if job.process_type == *value => "process_type".clone_into(key),
         Some(Job { id: Some(id), .. }) => *value = id.to_string(),
         Some(_) => return Err(Error::invalid(format!("job {value} has not started yet"))),

@@ -86,7 +86,11 @@ services:
     for (app, status) in
         [("shop-default", 1), ("shop-done", 0), ("shop-failed", 1), ("shop-web", 0)]
     {
-        let job = world.api().jobs(app).await.unwrap().remove(0);
+        let mut job = world.api().jobs(app).await.unwrap().remove(0);
+        // The fake scheduler would overwrite the record of a job that it knows.
+        let id = kit_ids::JobId::random(&"host0".parse().unwrap());
+        (job.uuid, job.id) = (id.unique_part().parse().ok(), Some(id));
+        world.api().put_job(&job).await.unwrap();
         let state = Some(controller_api::JobState::Down);
         let job = controller_api::Job { state, exit_status: Some(status), completed: true, ..job };
         for _ in 0..2 {
@@ -97,6 +101,13 @@ services:
         }
     }
     assert_eq!(Vec::from_iter(world.counts().await.into_values()), [1, 1, 1, 1]);
+    let problems = async || {
+        let apps = world.api().app_statuses(&Default::default()).await.unwrap().apps;
+        let causes = apps.iter().filter_map(|it| Some((&it.app.name, &it.problems.first()?.cause)));
+        Vec::from_iter(causes.map(|(app, cause)| format!("{app} {cause}")))
+    };
+    assert_eq!(problems().await, ["shop-default exited with status 1"]);
     world.apply(&up(yaml)).await;
+    assert_eq!(problems().await, [""; 0]);
     assert_eq!(Vec::from_iter(world.counts().await.into_values()), [2, 2, 1, 1]);
 }
