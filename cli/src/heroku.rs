@@ -10,6 +10,9 @@ use crate::target::TargetArgs;
 /// Heroku's options that take no value. Any other option is assumed to take one.
 const FLAGS: &str = "-j --json -s --shell -t --tail -v --verbose -x --exit-code --all --force --force-colors \
     --no-remote --prompt --wait";
+/// The commands whose only argument is an app.
+const ON_NAMED_APP: &str =
+    "apps:delete apps:destroy apps:info apps:remove apps:rm destroy remove rm";
 /// Options that select dynos.
 const DYNO: &[&str] = &["-d", "--dyno", "--dyno-name", "-p", "--process-type", "--ps"];
 
@@ -22,7 +25,7 @@ pub(crate) fn hints(target: &TargetArgs, name: &str, words: &[String]) -> Vec<St
     });
     for (name, arguments) in joined.into_iter().chain([(name.to_owned(), arguments)]) {
         let Some(command) = translate(&name, &arguments) else { continue };
-        let app = app(&name, &arguments).or(target.app.as_deref());
+        let app = app(&name, &arguments, target.app.as_deref());
         let takes_app = command.split(' ').next().and_then(Command::named);
         let app = app.filter(|_| takes_app.is_some_and(Command::takes_app));
         let options = [("-c", target.cluster.as_deref()), ("-a", app)];
@@ -79,21 +82,21 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
             format!("create{}{}", optional(name), optional(none.or(remote)))
         }
         "apps:info" => "info".into(),
+        "info" | "status" if arguments.first().is_some() => "info".into(),
         "apps:open" => "open".into(),
         // Dokku's form has the old name first.
         "apps:rename" => {
             format!("rename {}", shown(arguments.positional.last().unwrap_or(&"NAME")))
         }
-        "apps:destroy" | "apps:delete" | "apps:remove" | "destroy" | "remove" | "rm" => {
-            "delete".into()
-        }
+        "apps:destroy" | "apps:delete" | "apps:remove" | "apps:rm" | "destroy" | "remove"
+        | "rm" => "delete".into(),
         "git:remote" => format!("remote add{}", optional(arguments.remote().map(shown))),
-        "config" => "env".into(),
-        "config:set" | "config:add" => {
+        "config" | "secrets:list" => "env".into(),
+        "config:set" | "config:add" | "env:add" => {
             format!("env set {}", arguments.each(assignment, "NAME=..."))
         }
         "config:get" => format!("env get {}", arguments.each(variable, "NAME")),
-        "config:unset" | "config:remove" => {
+        "config:unset" | "config:remove" | "secrets:unset" => {
             format!("env unset {}", arguments.each(variable, "NAME"))
         }
         "buildpacks:set" | "buildpacks:add" => "env set BUILDPACK_URL=...".into(),
@@ -112,6 +115,9 @@ fn translate(name: &str, arguments: &Arguments<'_>) -> Option<String> {
             format!("limit set {} memory=SIZE", shown(process.map_or("TYPE", |(name, _)| name)))
         }
         "ps:restart" | "dyno:restart" => format!("restart{}", optional(dyno)),
+        "stop" if dyno.as_ref().is_none_or(|it| !it.contains(|c: char| c.is_ascii_digit())) => {
+            format!("scale {}=0", dyno.as_deref().unwrap_or("TYPE"))
+        }
         "ps:stop" | "ps:kill" | "dyno:stop" | "dyno:kill" | "stop" => {
             format!("kill {}", dyno.as_deref().unwrap_or("JOB"))
         }
@@ -193,7 +199,9 @@ pub(crate) fn topic_hint(name: &str) -> Option<String> {
     let (topic, action) = name.split_once(':')?;
     let translated = translate(topic, &Arguments::default());
     let topic = translated.as_deref().and_then(|it| it.split(' ').next()).unwrap_or(topic);
-    let has_action = Command::named(topic)?.definition().find_subcommand(action).is_some();
+    // A verb means something else for another noun: `certs:remove` is not `route remove`.
+    let definition = Command::named(topic)?.definition();
+    let has_action = translated.is_none() && definition.find_subcommand(action).is_some();
     Some(if has_action {
         format!("use a space instead of the colon: '{topic} {action}'")
     } else {
@@ -202,11 +210,14 @@ pub(crate) fn topic_hint(name: &str) -> Option<String> {
 }
 
 /// The app or git remote that the arguments select.
-fn app<'a>(name: &str, arguments: &Arguments<'a>) -> Option<&'a str> {
-    let names_app = matches!(
-        name,
-        "apps:info" | "apps:destroy" | "apps:delete" | "apps:remove" | "destroy" | "remove" | "rm"
-    ) || name == "apps:rename" && arguments.positional.len() > 1;
+fn app<'a>(name: &str, arguments: &Arguments<'a>, given: Option<&'a str>) -> Option<&'a str> {
+    let names_app = match (name, &arguments.positional[..]) {
+        // Dokku's commands have the app first.
+        ("config:set", [app, next, ..]) => !app.contains('=') && assignment(next).is_some(),
+        ("apps:rename", [_, _, ..]) => true,
+        ("info" | "logs" | "status", _) => given.is_none(),
+        _ => ON_NAMED_APP.split(' ').any(|it| it == name),
+    };
     let positional = arguments.positional.first().copied().filter(|_| names_app);
     let remote = arguments.remote().filter(|_| name != "git:remote");
     arguments
@@ -214,6 +225,7 @@ fn app<'a>(name: &str, arguments: &Arguments<'a>) -> Option<&'a str> {
         .or(positional)
         .or(remote)
         .or(arguments.option(&["--confirm"]))
+        .or(given)
 }
 
 fn log(arguments: &Arguments<'_>) -> String {

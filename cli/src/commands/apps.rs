@@ -58,6 +58,7 @@ fn states(apps: &[AppStatus], cluster: &Cluster) -> Table {
     let header = ["NAME", "TEAM", "STATE", "JOBS", "RELEASE", "URL", "CAUSE"];
     let rows = apps.iter().map(|status| {
         let AppStatus { app, jobs, release_number, routes, problems, .. } = status;
+        let cause = problems.first().map(describe_problem).unwrap_or_default();
         [
             app.name.clone(),
             app.team_name().to_owned(),
@@ -65,7 +66,7 @@ fn states(apps: &[AppStatus], cluster: &Cluster) -> Table {
             format!("{}/{}", jobs.up, jobs.desired),
             if *release_number == 0 { "-".to_owned() } else { format!("v{release_number}") },
             web_url(cluster, routes).unwrap_or_else(|| "-".to_owned()),
-            format!("{:.80}", problems.first().map(describe_problem).unwrap_or_default()),
+            if cause.chars().count() > 80 { format!("{cause:.77}...") } else { cause },
         ]
     });
     render::table(header.map(|title| (title, title != "CAUSE" || has_problems)), rows)

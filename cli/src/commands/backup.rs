@@ -290,7 +290,7 @@ fn failed(error: ClientError) -> Error {
 /// The controller does not say why, so that other teams learn nothing about the name.
 fn no_backups(kind: RestoreKind, name: &str) -> Error {
     let error = Error::msg(format!("no backup of the {kind} {name} is available to you"))
-        .hint("you need the role admin on the team that owned it when a scheduled backup was made");
+        .hint("a scheduled backup must contain it, and you need the role admin on the team that owned it then");
     match kind {
         RestoreKind::App => error.hint("select a compose project with -p <project>"),
         RestoreKind::Project => error,

@@ -36,6 +36,17 @@ async fn hints_keep_the_app_and_the_arguments() {
         ("pg:reset DATABASE_URL --confirm shop", "-a shop pg reset"),
         ("redis:maxmemory --policy allkeys-lru", "redis settings --policy allkeys-lru"),
         ("apps:rename old new", "-a old rename new"),
+        ("config:set shop A=1", "-a shop env set A=..."),
+        ("logs shop", "-a shop log"),
+        ("-a shop logs web", "-a shop log"),
+        ("stop host0-1a2b", "kill host0-1a2b"),
+        ("status shop", "-a shop info"),
+        ("apps rm shop", "-a shop delete"),
+        ("env add A=1", "env set A=..."),
+        ("secrets list", "env"),
+        ("secrets unset A", "env unset A"),
+        ("stop web", "scale web=0"),
+        ("stop web.1", "kill web.1"),
         ("release info v2", "release show v2"),
         ("pg:reset SHADOW_URL", "pg --db SHADOW reset"),
     ] {
@@ -44,6 +55,7 @@ async fn hints_keep_the_app_and_the_arguments() {
     for (words, want) in [
         ("ps:scale web=2:standard-2x", "flynn limit set web memory="),
         ("env:set A=1", "hint: use a space instead of the colon: 'env set'"),
+        ("certs:remove a.test", "hint: see 'flynn help route'"),
         ("domains:clear", "hint: see 'flynn help route'"),
     ] {
         let output = user.flynn(words).await;
