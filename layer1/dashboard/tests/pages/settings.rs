@@ -47,7 +47,11 @@ async fn files_are_added_edited_and_removed() {
         assert!(page.contains("/etc/dos.ini") && !page.contains("s3cret"), "{page}");
     }
     let editor = format!("{PAGE}?edit=%2Fetc%2Fdos.ini");
-    assert!(deployer.get(&editor).await.body.contains("key=s3cret"));
+    let page = deployer.get(&editor).await.body;
+    assert!(page.contains("key=s3cret") && page.contains("--mode 600"), "{page}");
+    let unchanged = [("_page", PAGE), ("content", "key=s3cret\r\n")];
+    let done = deployer.post(&format!("{PAGE}/%2Fetc%2Fdos.ini/save"), &unchanged).await;
+    assert_eq!(done.notice, "Nothing differs from the current release.");
     assert_eq!(viewer.get(&editor).await.status, 403);
 
     let post = async |action: &str, path: &str| {

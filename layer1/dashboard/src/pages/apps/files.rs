@@ -42,13 +42,25 @@ struct Row {
 struct FilesPage {
     page: AppPage,
     rows: Vec<Row>,
-    /// The path and the content of the file that is being edited.
-    edited: Option<(String, String)>,
+    /// The file that is being edited, and its text.
+    edited: Option<(ReleaseFile, String)>,
 }
 
 impl FilesPage {
     fn action(&self, path: &str, name: &str) -> String {
         self.page.link(format!("/files/{}/{name}", ui::segment(path)))
+    }
+
+    /// `file add` replaces the mode and the owner too.
+    fn save_command(&self, file: &ReleaseFile) -> ui::Command {
+        let group = file.gid.map(|gid| format!(":{gid}")).unwrap_or_default();
+        let options = [
+            file.mode.map(|mode| format!("--mode {mode:03o}")),
+            file.uid.map(|uid| format!("--owner {uid}{group}")),
+            file.writable.then(|| "--writable".to_owned()),
+        ];
+        let command = self.page.command("file add FILE").arg(&file.path);
+        options.into_iter().flatten().fold(command, ui::Command::words)
     }
 }
 
@@ -83,7 +95,8 @@ async fn show(page: AppPage, Query(selection): Query<Selection>) -> View {
         page.require(Role::Deployer)?;
         let file = files::get(&release, &selection.edit).ok_or(Error::NotFound)?;
         let binary = || Error::invalid("This is not a text file. Replace it with flynn file add.");
-        edited = Some((selection.edit, text(&file).ok_or_else(binary)?.to_owned()));
+        let content = text(&file).ok_or_else(binary)?.to_owned();
+        edited = Some((file, content));
     }
     render(&FilesPage { page, rows, edited })
 }
@@ -123,7 +136,11 @@ type FilePath = Path<(String, String)>;
 /// The file keeps its mode and its owner.
 async fn save(Api(api): Api, Path((app, path)): FilePath, fields: Fields) -> Result<Done> {
     let file = find(&api, &app, &path).await?.ok_or(Error::NotFound)?;
-    deploy(&api, &app, &with_content(file, &fields)).await
+    let change = with_content(file.clone(), &fields);
+    if change.set.iter().all(|new| new.content == file.content) {
+        return Ok(Done::notice("Nothing differs from the current release."));
+    }
+    deploy(&api, &app, &change).await
 }
 
 async fn remove(Api(api): Api, Path((app, path)): FilePath) -> Result<Done> {
