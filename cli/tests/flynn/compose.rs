@@ -394,14 +394,19 @@ name: shop
 services:
   api: {image: 'api:1', volumes: [/data], environment: {URL: 'postgres://postgres:s3cr3t-value@db/postgres'}}
   site: {image: 'site:1', volumes: [/data], ports: ['8080:80']}
+  game: {image: 'game:1', volumes: [/data], ports: ['3053:3053/udp']}
   db: {image: 'postgres:17', environment: {POSTGRES_PASSWORD: s3cr3t-value}}
 ";
     setup.write("compose.yaml", yaml);
     setup.succeeds("compose up -y --managed db").await;
     for words in ["compose restart", "compose up -y --force-recreate"] {
         let err = setup.succeeds(words).await.err;
-        for part in ["shop-api is unavailable", "Restarting api...", "holds requests for shop-site"]
-        {
+        for part in [
+            "shop-api is unavailable",
+            "Restarting api...",
+            "holds requests for shop-site",
+            "shop-game is unavailable",
+        ] {
             assert!(err.contains(part) && !err.contains("web"), "{words}: {err}");
         }
     }
