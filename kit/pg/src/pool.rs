@@ -4,7 +4,7 @@
 //! A cluster of databases may get another primary at any time. Connections to the old one are replaced before
 //! they are used, and callers wait for the new one for a few seconds.
 
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,18 +13,25 @@ use deadpool_postgres::{
 };
 use kit_backoff::Backoff;
 use parking_lot::Mutex;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 use tokio_postgres::{IsolationLevel, NoTls, SimpleQueryMessage};
 
 use crate::error::{PgError, was_unavailable_since};
 use crate::settings::Settings;
 
-/// Default size of a process's pool. PostgreSQL's limit for all clients is 100.
+/// Default size of a process's pool.
 pub const DEFAULT_SIZE: usize = 20;
 
 /// Time limit for a free connection.
 const WAIT: Duration = Duration::from_secs(10);
 /// Time limit for a new connection, including name resolution.
 const CREATE: Duration = Duration::from_secs(6);
+/// So many connections are opened at once. Opening one costs the server far more CPU time than a query. If every caller
+/// opened its own after a stall, a busy server would complete none within [`CREATE`], and each retry would repeat that.
+const MAX_OPENING: usize = 2;
+/// How often a caller that waits to open a connection checks whether one has become idle.
+const IDLE_POLL: Duration = Duration::from_millis(50);
 
 /// How long callers wait for a database since it became unavailable. Later calls fail at once.
 const FAILOVER: Duration = Duration::from_secs(10);
@@ -62,6 +69,7 @@ pub struct Pool {
     /// Since when the database is unavailable.
     outage: Arc<Mutex<Option<Instant>>>,
     demand: Arc<Mutex<Demand>>,
+    opening: Arc<Semaphore>,
 }
 
 /// The most connections that were needed at once.
@@ -90,7 +98,8 @@ impl Pool {
             .post_recycle(limit_prepared())
             .build();
         let demand = Arc::new(Mutex::new(Demand { since: Instant::now(), peak: 0 }));
-        pool.map(|pool| Self { pool, outage: Arc::default(), demand })
+        let opening = Arc::new(Semaphore::new(MAX_OPENING));
+        pool.map(|pool| Self { pool, outage: Arc::default(), demand, opening })
             .map_err(|_| PgError::Unavailable(None))
     }
 
@@ -120,7 +129,27 @@ impl Pool {
     /// The future is boxed, because the compiler would otherwise analyze all of it again for every caller.
     fn get(&self) -> Pin<Box<dyn Future<Output = Result<Client, PgError>> + Send + '_>> {
         self.shrink_if_due(Instant::now());
-        Box::pin(async { Ok(self.pool.get().await?) })
+        Box::pin(async {
+            let started = Instant::now();
+            let _permit = timeout(WAIT, self.permit_unless_idle())
+                .await
+                .map_err(|_| PgError::Timeout { what: "a database connection" })?;
+            let wait = Some(WAIT.saturating_sub(started.elapsed()));
+            Ok(self.pool.timeout_get(&Timeouts { wait, ..self.pool.timeouts() }).await?)
+        })
+    }
+
+    /// Waits until a connection is idle, or the caller may open one. An idle connection that fails its check is replaced
+    /// without a permit.
+    async fn permit_unless_idle(&self) -> Option<SemaphorePermit<'_>> {
+        let mut queued = pin!(self.opening.acquire());
+        // `status` would subtract the callers that are opening a connection from the idle ones.
+        while self.pool.retain(|_, _| true).retained == 0 {
+            if let Ok(permit) = timeout(IDLE_POLL, &mut queued).await {
+                return permit.ok();
+            }
+        }
+        None
     }
 
     /// Counts a caller toward the demand, and closes surplus idle connections once per interval.
@@ -196,7 +225,7 @@ fn limit_prepared() -> Hook {
 }
 
 async fn is_primary(client: &ClientWrapper) -> bool {
-    let asked = tokio::time::timeout(CHECK, client.simple_query("SHOW transaction_read_only"));
+    let asked = timeout(CHECK, client.simple_query("SHOW transaction_read_only"));
     let Ok(Ok(answer)) = asked.await else { return false };
     answer
         .iter()
@@ -205,6 +234,8 @@ async fn is_primary(client: &ClientWrapper) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
     use crate::test_server::TestDatabase;
 
@@ -272,6 +303,30 @@ mod tests {
             assert_eq!(pool.pool.status().size, size);
         }
         assert_ne!(backend(&held[0]).await, backend(&pool.client().await.unwrap()).await);
+    }
+
+    #[tokio::test]
+    async fn a_slow_server_is_not_flooded_with_connections() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        server.set_nonblocking(true).unwrap();
+        let url = format!("postgres://user@{}", server.local_addr().unwrap());
+        let pool = Pool::new(&Settings::from_url(&url).unwrap(), 8).unwrap();
+        let (first, _, _) = futures_util::future::select_all((0..8).map(|_| pool.get())).await;
+        assert!(matches!(first, Err(PgError::Timeout { .. })));
+        assert_eq!(server.incoming().map_while(Result::ok).count(), 2);
+    }
+
+    #[tokio::test]
+    async fn a_returned_connection_is_used_while_new_ones_hang() {
+        let database = TestDatabase::create().await;
+        let pool = Pool::new(database.settings(), 8).unwrap();
+        let held = pool.client().await.unwrap();
+        let expected = backend(&held).await;
+        // Only the last caller is polled again.
+        let mut callers = Vec::from_iter((0..=MAX_OPENING).map(|_| pool.get()));
+        assert!(callers.iter_mut().all(|caller| caller.now_or_never().is_none()));
+        drop(held);
+        assert_eq!(backend(&callers.pop().unwrap().await.unwrap()).await, expected);
     }
 
     #[tokio::test]
