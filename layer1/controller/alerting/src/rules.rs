@@ -335,7 +335,8 @@ fn failover(service: &str, failover: &Failover, now: Wall) -> Reading {
     if age >= RECENT {
         return Marginal;
     }
-    let command = if service == "postgres" { "flynn pg status" } else { "flynn-host doctor" };
+    let command =
+        if service == "postgres" { "flynn -a postgres pg status" } else { "flynn-host doctor" };
     let problem =
         problem(&format!("database {service} has failed over"), &failover.reason, command);
     Bad(Problem { occurrence: failover.at.as_nanos().to_string(), ..problem })

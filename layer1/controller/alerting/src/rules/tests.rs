@@ -124,7 +124,7 @@ fn failovers_last_until_the_database_has_recovered() {
         let last = Failover { at: ago(seconds), reason: "why".to_owned(), has_recovered };
         show(failover("postgres", &last, ago(0)))
     };
-    let firing = "database postgres has failed over | why | flynn pg status";
+    let firing = "database postgres has failed over | why | flynn -a postgres pg status";
     assert_eq!([read(599, true), read(600, false)], [firing; 2]);
     assert_eq!([read(600, true), read(HOUR, false)], ["Good", "Marginal"]);
 }
@@ -242,6 +242,10 @@ fn the_alerts_of_a_teams_server_belong_to_its_app_and_name_the_teams_commands() 
     let resize = "flynn resource resize postgres-1 --memory SIZE";
     assert_eq!(
         found,
-        [(Some("2"), resize), (None, "flynn pg status"), (Some("2"), "flynn resource servers")]
+        [
+            (Some("2"), resize),
+            (None, "flynn -a postgres pg status"),
+            (Some("2"), "flynn resource servers")
+        ]
     );
 }
