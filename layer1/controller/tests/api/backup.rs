@@ -139,6 +139,12 @@ async fn dump(
             connection.write_all(&ServerFrame::Exit(137).encode()).await.unwrap();
             return signal.send(frame).await.unwrap();
         }
+        // It reports its start, and continues when the test closes the channel.
+        [.., "database", "controller"] if databases.contains(&"paused") => {
+            signal.send(ClientFrame::Signal(0)).await.unwrap();
+            signal.closed().await;
+            "dump".to_owned()
+        }
         [.., "blobstore", "blobstore"] if databases.contains(&"in-bucket") => {
             format!("{:020}{}{:020}dumpblobs", 5 * 32, "ab".repeat(5 * 16), 4)
         }
@@ -283,6 +289,48 @@ async fn every_resource_is_saved_or_named_as_missing() {
     server.sql("UPDATE providers SET url = 'http://127.0.0.1:1/db' WHERE name = 'fake'").await;
     let (_, report) = platform.back_up("/backup").await;
     assert_eq!((report.failed_databases.len(), report.warnings.len()), (2, 1), "{report:?}");
+    platform.stop().await;
+}
+
+#[tokio::test]
+async fn a_first_backup_is_incomplete_without_the_databases_of_an_engine_with_team_servers() {
+    let platform = Platform::start(&[], &[], DEADLINE).await;
+    let (server, url) = (&platform.server, start_provider(&platform.tasks, Arc::default()).await);
+    add_provider(server, "fake", &url, &["good"]).await;
+    // Like PostgreSQL, it has a template for servers, and no app that starts at first use.
+    let meta = json!({
+        controller_api::META_SYSTEM_APP: "true",
+        controller_api::META_DATABASE_TEMPLATE: "true",
+        controller_api::META_DATABASE_PROVIDER: "fake",
+    });
+    server.sql(&format!("UPDATE apps SET meta = '{meta}' WHERE name = 'postgres'")).await;
+    server.sql("UPDATE providers SET url = 'http://127.0.0.1:1/db' WHERE name = 'fake'").await;
+    let (_, report) = platform.back_up("/backup").await;
+    assert_eq!((report.failed_databases.len(), report.warnings.len()), (1, 0), "{report:?}");
+    platform.stop().await;
+}
+
+#[tokio::test]
+async fn a_backup_fails_if_a_database_leaves_the_platforms_server_during_the_controllers_dump() {
+    let mut platform = Platform::start(&["paused"], &[], DEADLINE).await;
+    let (server, url) = (&platform.server, start_provider(&platform.tasks, Arc::default()).await);
+    add_provider(server, "fake", &url, &["good"]).await;
+    let move_to = async |name: &str| {
+        let env = json!({ "FLYNN_POSTGRES": name });
+        server.sql(&format!("UPDATE resources SET env = '{env}'")).await;
+    };
+    move_to("postgres").await;
+    let download = async {
+        server.http.send(accepting("/backup", "application/tar")).await.unwrap().bytes().await
+    };
+    let (archive, ()) = tokio::join!(download, async {
+        tokio::time::timeout(DEADLINE, platform.signals.recv()).await.unwrap();
+        move_to("postgres-of-team").await;
+        platform.signals.close();
+    });
+    assert!(archive.is_err());
+    let error = send(&server.http, accepting("/backup", "application/json")).await.field("error");
+    assert!(error.contains("app demo (fake) was moved during the backup"), "{error}");
     platform.stop().await;
 }
 

@@ -62,8 +62,13 @@ pub(crate) async fn post_start(
     status(&controller, &provider).await.map(Json)
 }
 
-/// The app that serves a provider, if it is one of the platform's engines.
-pub(crate) async fn app_of(controller: &impl Backends, provider: &Provider) -> Result<Option<App>> {
+/// Whether the provider is one of the platform's engines, and not one that an operator added.
+pub(crate) async fn is_builtin(controller: &impl Backends, provider: &Provider) -> Result<bool> {
+    Ok(has_templates(controller, provider).await? || app_of(controller, provider).await?.is_some())
+}
+
+/// The app of an engine that starts at first use. PostgreSQL has none, because the platform's server always runs.
+async fn app_of(controller: &impl Backends, provider: &Provider) -> Result<Option<App>> {
     find_app(&controller.client().await?, provider).await
 }
 

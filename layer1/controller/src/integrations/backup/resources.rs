@@ -33,10 +33,22 @@ impl Listed {
             let all = list(controller, &provider).await.map_err(unlisted)?;
             let (_, known) =
                 self.0.entry(provider.name.clone()).or_insert((provider, BTreeMap::new()));
-            known.extend(all.into_iter().map(|item| (item.1.id.clone(), item)));
+            for (resource, entry) in all {
+                // The platform's server is saved in another form, and the controller's dump could name either server.
+                let before = known.get(&entry.id).map(|(before, _)| is_on_platform_server(before));
+                if before == Some(!is_on_platform_server(&resource)) {
+                    let message = format!("{entry} was moved during the backup: take another one");
+                    return Err(io::Error::other(message));
+                }
+                known.insert(entry.id.clone(), (resource, entry));
+            }
         }
         Ok(())
     }
+}
+
+fn is_on_platform_server(resource: &Resource) -> bool {
+    resource.database_service() == Some(DATABASE)
 }
 
 /// A resource that cannot be dumped does not stop the others. `saved` names the databases of the platform's own
@@ -51,9 +63,8 @@ pub(super) async fn write(
 ) -> Result<(), ArchiveError> {
     let mut entries = Vec::new();
     for (provider, all) in listed.0.into_values() {
-        let (own, others): (Vec<_>, Vec<_>) = all
-            .into_values()
-            .partition(|(resource, _)| resource.database_service() == Some(DATABASE));
+        let (own, others): (Vec<_>, Vec<_>) =
+            all.into_values().partition(|(resource, _)| is_on_platform_server(resource));
         for (resource, entry) in own {
             if resource.env.get("PGDATABASE").is_some_and(|name| saved.contains(name)) {
                 summary.resources.push(entry.id);
@@ -196,7 +207,7 @@ async fn refusal(
     resources: &[Item],
     client: &ProviderClient,
 ) -> Result<Option<String>> {
-    if engines::app_of(controller, provider).await?.is_some() {
+    if engines::is_builtin(controller, provider).await? {
         return engines::unavailable(&controller.client().await?, provider).await;
     }
     let ids: Vec<_> = resources.iter().map(|(_, entry)| entry.id.as_str()).collect();

@@ -6,6 +6,8 @@ use controller_api::BackupSchedule;
 use kit_backup::age::Identity;
 use kit_storage::test_server::S3Server;
 
+use super::{APP, sql};
+
 const PLACE: &str = "blobs/backups";
 const SCHEDULE: [&str; 3] = ["cluster", "backup", "schedule"];
 
@@ -25,12 +27,21 @@ pub(crate) fn back_up_and_drill(platform: &Platform, s3: &S3Server) -> anyhow::R
 
 /// A drill loads everything that the cluster has, and `doctor` reports that of a damaged backup.
 pub(super) async fn check(platform: &Platform, s3: &S3Server) -> anyhow::Result<()> {
+    let url = platform.flynn(&["-a", APP, "pg", "read-only", "add", "--db", "DATABASE"])?;
+    let login = url.trim().parse::<tokio_postgres::Config>()?;
+    let reader = login.get_user().context("the URL has no user")?;
+    sql(
+        platform,
+        "DATABASE",
+        &format!("CREATE POLICY readers ON rows TO \"{reader}\" USING (true)"),
+    )?;
     let output = back_up_and_drill(platform, s3)?;
     let count = |text| output.matches(text).count();
     ensure!(count("ok: the database of app kept (postgres)") == 3, "{output}");
     ensure!(count("ok: the master keys") == 1, "{output}");
     ensure!(count("ok: code and images") == 2 && count("ok: volume worker:/data") == 1, "{output}");
     ensure!(count("NOT VALID") == 1, "the stale check is a warning: {output}");
+    ensure!(count("warning:") == 1 && count("skipped:") == 0, "{output}");
 
     let bucket = s3.bucket(PLACE);
     let stored = bucket.list().await?;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use appliance_api::provider::{ProviderClient, Provisioned};
-use controller_api::Provider;
+use controller_api::{DatabaseEngine, Provider};
 use kit_backup::{Backup, ResourceEntry};
 use kit_ids::ResourceId;
 
@@ -36,11 +36,17 @@ pub(super) async fn load(
                 let id = entry.id.parse().map_err(DrillError::about("invalid resource ID"))?;
                 let origin = server::origin(controller, &provider, &id).await?;
                 match origin {
+                    // A copy there could fill the volume of the controller's own database.
+                    Origin::Shared if provider.name == DatabaseEngine::POSTGRES.provider => {
+                        report.skip(&entry, "it is no longer on a team's server");
+                    }
                     Origin::Shared => {
                         report.add(&entry, load_one(controller, &provider, &id, dump).await);
                     }
                     Origin::Team(original) => {
-                        let loaded = Box::pin(server::load(controller, &original, &id, dump));
+                        let has_reader = entry.has_read_only_login;
+                        let loaded =
+                            Box::pin(server::load(controller, &original, &id, has_reader, dump));
                         report.add(&entry, loaded.await);
                     }
                     Origin::Deleted => report.skip(&entry, "its server was deleted"),
@@ -55,7 +61,7 @@ pub(super) async fn load(
 async fn engine(controller: &Controller, entry: &ResourceEntry) -> Result<Option<Provider>> {
     let found = store::providers::find(&controller.client().await?, &entry.provider).await;
     let Some(provider) = optional(found)? else { return Ok(None) };
-    Ok(engines::app_of(controller, &provider).await?.map(|_| provider))
+    Ok(engines::is_builtin(controller, &provider).await?.then_some(provider))
 }
 
 async fn load_one(

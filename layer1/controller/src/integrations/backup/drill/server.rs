@@ -3,7 +3,7 @@
 //! A copy on the original could fill its volume. The temporary server is hidden from its team and from the team's
 //! quotas. If the drill is killed, the controller deletes it like any server without databases.
 
-use appliance_api::provider::ProviderClient;
+use appliance_api::provider::{LoginRequest, ProviderClient};
 use controller_api::{DatabaseEngine, META_DATABASE_OF, Provider, ServerKind};
 use kit_ids::{AppId, ResourceId};
 use kit_units::Bytes;
@@ -50,21 +50,22 @@ pub(super) async fn load(
     controller: &Controller,
     original: &Server,
     id: &ResourceId,
+    has_read_only_login: bool,
     dump: kit_backup::Stream,
 ) -> Result<Vec<String>> {
     let resource = optional(store::resources::find(&controller.client().await?, id).await)?;
-    let resource = resource.map(|owned| owned.resource.provisioned());
-    let mut bytes = None;
-    if let Some(resource) = &resource {
+    let (mut bytes, mut locale) = (None, None);
+    if let Some(resource) = resource.map(|owned| owned.resource) {
+        let provider = &original.provider;
         let usage =
-            provisioning::client(controller, &original.provider).await?.usage(resource).await;
+            provisioning::client(controller, provider).await?.usage(&resource.provisioned()).await;
         bytes = usage.ok().map(|usage| usage.bytes.unsigned_abs());
+        locale =
+            servers::options_like(&controller.client().await?, provider, &resource).await?.locale;
     }
-    let locale =
-        resource.and_then(|mut it| it.env.remove(appliance_api::provider::LOCALE_VARIABLE));
     let scratch = Box::pin(create(controller, original, bytes)).await?;
     let mut loaded = tokio::select! {
-        loaded = Box::pin(fill(controller, &scratch, locale, dump)) => loaded,
+        loaded = Box::pin(fill(controller, &scratch, locale, has_read_only_login, dump)) => loaded,
         never = keep_chosen(controller, &scratch) => match never {},
     };
     if let Err(error) = Box::pin(servers::delete(controller, &scratch.app)).await {
@@ -103,6 +104,7 @@ async fn fill(
     controller: &Controller,
     scratch: &Server,
     locale: Option<String>,
+    has_read_only_login: bool,
     dump: kit_backup::Stream,
 ) -> Result<Vec<String>> {
     let provider = &scratch.provider;
@@ -111,7 +113,13 @@ async fn fill(
     let created =
         provisioning::create(http, provider, &json!({ "locale": locale }), key.as_str()).await;
     let created = created.map_err(DrillError::about("cannot create a scratch database"))?;
-    restore(ProviderClient::new(http.clone(), &provider.url), &created, dump).await
+    let client = ProviderClient::new(http.clone(), &provider.url);
+    // Policies in the dump may name it.
+    if has_read_only_login {
+        let added = client.login(&created, LoginRequest::AddReadOnly).await;
+        added.map_err(DrillError::about("cannot create its read-only login"))?;
+    }
+    restore(client, &created, dump).await
 }
 
 /// Keeps the controller from deleting the server as unused.
