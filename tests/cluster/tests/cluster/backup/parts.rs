@@ -184,7 +184,8 @@ fn a_team_admin_restores_a_table_a_file_and_a_project() {
         blue.sql("other", "DELETE FROM rows WHERE n > 1")?;
         blue.write_file("other", "later")?;
         let other = || {
-            let jobs = blue.run("-a other ps -q")?;
+            // The job of a console is listed until the scheduler has reported its exit.
+            let jobs = blue.run("-a other ps -q -t web")?;
             anyhow::Ok([jobs, blue.sql("other", SUM)?, blue.read_file("other")?])
         };
         let untouched = other()?;
