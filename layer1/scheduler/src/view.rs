@@ -49,11 +49,11 @@ pub(crate) async fn read<C: Cluster>(
     let mut view = read_records(cluster, volumes).await?;
     hosts::refresh(cluster, cache, &view, policy, now).await?;
     read_formations(cluster, &mut view).await?;
-    // A restore replaces volumes in the transaction that starts their jobs, which may be later than the first read.
+    read_other_formations(cluster, cache, &mut view, now).await?;
+    // A restore replaces volumes in the transaction that starts their jobs, so they are read after all formations.
     if view.formations.values().any(is_scaling_with_volumes) {
         view.volumes = cluster.volumes().await?;
     }
-    read_other_formations(cluster, cache, &mut view, now).await?;
     deleted::read_apps(cluster, cache, &mut view, now).await?;
     view.add_offline_orders(cache);
     read_jobs(cluster, cache, &mut view).await?;

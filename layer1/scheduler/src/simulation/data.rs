@@ -1,6 +1,9 @@
 //! The data of an app passes from release to release, whatever faults occur, and is deleted with the app.
 
-use controller_api::{JobState, VolumeState};
+use std::sync::Arc;
+
+use controller_api::{JobState, ScaleRequest, Volume, VolumeState};
+use placement::Policy;
 
 use super::SEEDS;
 use super::handle::Simulated;
@@ -40,6 +43,52 @@ async fn the_next_release_goes_on_with_the_data() {
     let world = cluster.world();
     assert_eq!((world.alive(), world.volumes.len()), (1, 1));
     assert_eq!((world.forgotten, world.shared), (0, 0));
+}
+
+/// A restore replaces a stopped app's volume and starts the app in one transaction, which may follow any call of a round.
+#[tokio::test]
+async fn a_restored_app_starts_with_the_restored_volume() {
+    const RESTORED: &str = "0a000000-0000-4000-8000-000000000001";
+    for calls in 0.. {
+        let cluster = Simulated::new(&["a"], 1, 21);
+        cluster.world().keeps = true;
+        let mut scheduler = Scheduler::new(Arc::new(cluster.clone()), Policy::default());
+        cluster.run(&mut scheduler, 3).await;
+        cluster.world().scale(0, 0);
+        while cluster.world().recorded.values().any(|job| job.state != Some(JobState::Down)) {
+            cluster.round(&mut scheduler).await;
+        }
+        cluster.pause_after(Some(calls));
+        let mut round = Box::pin(cluster.round(&mut scheduler));
+        let paused = async {
+            while !cluster.is_paused() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = &mut round => break,
+            () = paused => {}
+        }
+        {
+            let mut world = cluster.world();
+            let now = world.now();
+            let old = world.volumes.values_mut().next().unwrap();
+            let new = Volume { id: RESTORED.parse().ok(), job: None, ..old.clone() };
+            old.decommissioned_at = now;
+            world.volumes.insert(RESTORED.to_owned(), new);
+            world.scale(0, 1);
+            world.request = Some(ScaleRequest::default());
+        }
+        cluster.pause_after(None);
+        round.await;
+        cluster.run(&mut scheduler, 5).await;
+        let world = cluster.world();
+        let jobs = world.hosts.values().flat_map(|host| host.jobs.values());
+        let alive = jobs.filter(|active| !active.status.has_ended());
+        let mounted = Vec::from_iter(alive.map(|active| &active.job.config.volumes[0].volume));
+        assert_eq!(mounted, [RESTORED], "after {calls} calls");
+    }
 }
 
 /// Jobs crash and stop slowly, calls get lost, and schedulers die in the middle of deployments and rollbacks.
