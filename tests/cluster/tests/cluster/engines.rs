@@ -2,6 +2,7 @@
 
 mod commands;
 mod drill;
+mod endurance;
 mod faults;
 mod local_clients;
 mod writers;
@@ -152,8 +153,9 @@ async fn replication_is_encrypted(cluster: &Cluster, engines: &[&Engine]) -> any
 }
 
 /// Pushes each example, whose `app.json` adds its database.
-async fn push(platform: &Platform, engines: &[&Engine]) -> anyhow::Result<()> {
+async fn push(platform: &Platform, engines: &[&Engine]) -> anyhow::Result<Vec<Example>> {
     configure_git(platform)?;
+    let mut examples = Vec::new();
     for engine in engines {
         let example = Example::with_app_name(platform, engine.name, engine.app)?;
         // The first use of an engine may download its server.
@@ -165,8 +167,9 @@ async fn push(platform: &Platform, engines: &[&Engine]) -> anyhow::Result<()> {
         ensure!(output.contains("=====> Application deployed"), "{output}");
         until_resource_shows(platform, engine, "engines").await.context("its hosts")?;
         note(&format!("{} is deployed", engine.app));
+        examples.push(example);
     }
-    Ok(())
+    Ok(examples)
 }
 
 /// Waits until `flynn resource` lists one resource, with this text. A slow provider's columns are empty.

@@ -67,13 +67,18 @@ impl Example {
         self.run(platform, &program.to_string_lossy(), words)
     }
 
-    fn run(&self, platform: &Platform, program: &str, words: &[&str]) -> anyhow::Result<String> {
+    /// A command in the working copy, to be started by the caller.
+    pub(crate) fn command(&self, platform: &Platform, program: &str, words: &[&str]) -> Command {
         let mut command = platform.node.host.command("env");
         command.arg("-C").arg(&self.dir).arg(program).args(words).stdin(Stdio::null());
         command.env("HOME", &self.home).env("FLYNNRC", self.home.join("flynnrc"));
         // This variable would override the CA that `flynn cluster add` configured for git.
-        command.env_remove("GIT_SSL_CAINFO");
-        let done = command.env("GIT_TERMINAL_PROMPT", "0").output()?;
+        command.env_remove("GIT_SSL_CAINFO").env("GIT_TERMINAL_PROMPT", "0");
+        command
+    }
+
+    fn run(&self, platform: &Platform, program: &str, words: &[&str]) -> anyhow::Result<String> {
+        let done = self.command(platform, program, words).output()?;
         let output = String::from_utf8_lossy(&done.stdout) + String::from_utf8_lossy(&done.stderr);
         if !done.status.success() {
             return Err(

@@ -5,16 +5,18 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Cluster, Node, until};
+use cluster_tests::{Cluster, Node, Platform, until};
 use harness::faults::signal_all;
 
 use super::writers::Writers;
 use super::{Engine, in_parallel, list_items, log, note};
 
 /// How long a freeze or partition lasts: longer than a registration's TTL.
-const DURATION: Duration = Duration::from_secs(15);
+pub(super) const DURATION: Duration = Duration::from_secs(15);
 /// An asynchronous engine may lose what it acknowledged this long before and after a fault (docs/guide/redis.md).
-const LOSS_WINDOW: Duration = Duration::from_secs(5);
+pub(super) const LOSS_WINDOW: Duration = Duration::from_secs(5);
+/// Between the writes of each client.
+const PAUSE: Duration = Duration::from_millis(100);
 
 /// An engine with its clients.
 struct Subject {
@@ -35,7 +37,7 @@ async fn start_writers(
     })?;
     let mut subjects = Vec::new();
     for engine in engines {
-        let writers = Writers::start(cluster, engine.app)?;
+        let writers = Writers::start(cluster, engine.app, PAUSE)?;
         writers.until_written().await.with_context(|| log(&cluster.platform, engine.app))?;
         subjects.push(Subject { engine, writers, windows: Vec::new() });
     }
@@ -145,20 +147,32 @@ async fn recover(
         let name = format!("{}, {fault}", engine.name);
         until_replicated(cluster, engine).await.context(name.clone())?;
         writers.until_written().await.context(name.clone())?;
-        let (before, mut lost) = (Instant::now(), None);
-        let is_allowed = |time: &Instant| windows.iter().any(|window| window.contains(time));
-        // A queue's worker lists items later.
-        let complete = until("every acknowledged write is stored", async || {
-            let Ok(stored) = list_items(platform, engine.app) else { return false };
-            lost.insert(writers.lost(&stored, before)).iter().all(|(_, time)| is_allowed(time))
-        });
-        complete.await.with_context(|| {
-            format!("{name} at {since:?}: lost {lost:?}\n{}", log(platform, engine.app))
-        })?;
-        let lost = lost.iter().flatten().filter(|(_, time)| *time > since - LOSS_WINDOW).count();
+        let lost =
+            until_stored(platform, engine.app, writers, windows).await.context(name.clone())?;
+        let lost = lost.iter().filter(|(_, time)| *time > since - LOSS_WINDOW).count();
         note(&format!("{name}: {}, {lost} lost", writers.summary(since, failed_host)));
     }
     Ok(())
+}
+
+/// Waits until the app lists every write that was acknowledged outside of `windows`, and returns the missing ones.
+pub(super) async fn until_stored(
+    platform: &Platform,
+    app: &str,
+    writers: &Writers,
+    windows: &[Range<Instant>],
+) -> anyhow::Result<Vec<(String, Instant)>> {
+    let (before, mut lost) = (Instant::now(), None);
+    let is_allowed = |time: &Instant| windows.iter().any(|window| window.contains(time));
+    // A queue's worker lists items later.
+    let complete = until("every acknowledged write is stored", async || {
+        let Ok(stored) = list_items(platform, app) else { return false };
+        lost.insert(writers.lost(&stored, before)).iter().all(|(_, time)| is_allowed(time))
+    });
+    complete.await.with_context(|| {
+        format!("at {before:?}: lost {lost:?}, allowed in {windows:?}\n{}", log(platform, app))
+    })?;
+    Ok(lost.unwrap_or_default())
 }
 
 async fn move_primary(cluster: &Cluster, engine: &Engine, host: usize) -> anyhow::Result<()> {

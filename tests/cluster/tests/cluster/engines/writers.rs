@@ -13,7 +13,6 @@ use cluster_tests::{Cluster, DOMAIN, until};
 
 /// A client gives up a request after this time, and does not know whether the item was stored.
 const TIMEOUT: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(100);
 
 /// Adds an item through the router of this thread's host.
 pub(super) fn post(app: &str, item: &str) -> anyhow::Result<()> {
@@ -48,7 +47,11 @@ pub(super) struct Writers {
 }
 
 impl Writers {
-    pub(super) fn start(cluster: &Cluster, app: &'static str) -> anyhow::Result<Self> {
+    pub(super) fn start(
+        cluster: &Cluster,
+        app: &'static str,
+        pause: Duration,
+    ) -> anyhow::Result<Self> {
         let requests = Arc::<Mutex<Vec<Request>>>::default();
         for (host, node) in cluster.nodes().enumerate() {
             let requests = Arc::downgrade(&requests);
@@ -65,7 +68,7 @@ impl Writers {
                         is_acknowledged,
                     });
                     drop(locked);
-                    std::thread::sleep(PAUSE);
+                    std::thread::sleep(pause);
                 }
             })?;
         }

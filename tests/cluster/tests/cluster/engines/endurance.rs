@@ -1,0 +1,136 @@
+//! Apps with all four databases and a volume take writes, while a seeded schedule mixes operations with faults of hosts.
+
+mod apps;
+mod usage;
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use cluster_tests::{Cluster, Node, on_cluster, until};
+use rand::rngs::StdRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _};
+
+use self::apps::{App, OPERATIONS, Operation};
+use self::usage::Usage;
+use super::faults::{DURATION, LOSS_WINDOW};
+use super::note;
+
+#[derive(Clone, Copy, Debug)]
+enum FaultKind {
+    PowerCut,
+    Partition,
+    FullDisk,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Fault {
+    kind: FaultKind,
+    host: usize,
+    /// From the start of the operation.
+    delay: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Step {
+    operation: Operation,
+    app: usize,
+    fault: Option<Fault>,
+}
+
+#[test]
+fn no_write_is_lost_among_operations_and_faults() {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    let seed = number("SEED").unwrap_or(1);
+    let duration = Duration::from_secs(60 * number("ENDURANCE_MINUTES").unwrap_or(0));
+    println!("SEED={seed}");
+    on_cluster("engines", 3, async |mut cluster| {
+        cluster.others.iter().try_for_each(Node::import_platform)?;
+        let mut apps = apps::deploy(&cluster).await?;
+        let (mut random, started) = (StdRng::seed_from_u64(seed), Instant::now());
+        note(&format!("at the start: {}", Usage::measure(&cluster)?));
+        for round in 1.. {
+            for step in plan_round(&mut random, &apps) {
+                let name =
+                    format!("{:?} of {}, {:?}", step.operation, apps[step.app].name, step.fault);
+                note(&name);
+                run_step(&mut cluster, &mut apps, step).await.context(name)?;
+            }
+            note(&format!("after round {round}: {}", Usage::measure(&cluster)?));
+            if started.elapsed() >= duration {
+                break;
+            }
+        }
+        for app in &apps {
+            note(&format!("{} in total: {}", app.name, app.writers.summary(started, None)));
+        }
+        Ok(())
+    });
+}
+
+/// A round has each operation and each kind of fault once.
+fn plan_round(random: &mut StdRng, apps: &[App]) -> Vec<Step> {
+    let mut operations = OPERATIONS;
+    let mut faults =
+        [FaultKind::PowerCut, FaultKind::Partition, FaultKind::FullDisk].map(Some).to_vec();
+    faults.resize(operations.len(), None);
+    operations.shuffle(random);
+    faults.shuffle(random);
+    let steps = operations.into_iter().zip(faults).map(|(operation, kind)| {
+        let candidates = Vec::from_iter((0..apps.len()).filter(|it| apps[*it].supports(operation)));
+        let (host, delay) =
+            (random.random_range(0..3), Duration::from_millis(random.random_range(0..10_000)));
+        let fault = kind.map(|kind| Fault { kind, host, delay });
+        Step { operation, app: *candidates.choose(random).unwrap(), fault }
+    });
+    steps.collect()
+}
+
+/// An operation may fail only during a fault, and must then succeed when it is repeated.
+async fn run_step(cluster: &mut Cluster, apps: &mut [App], step: Step) -> anyhow::Result<()> {
+    let (since, app) = (Instant::now(), &apps[step.app]);
+    let command = app.start(cluster, step.operation)?;
+    if let Some(fault) = step.fault {
+        tokio::time::sleep(fault.delay).await;
+        let begun = Instant::now();
+        inject(cluster, fault).await?;
+        // A server notices a full disk only when a file has to grow.
+        let noticed =
+            if matches!(fault.kind, FaultKind::FullDisk) { Instant::now() } else { begun };
+        for app in apps.iter_mut() {
+            app.faults.push(begun - LOSS_WINDOW..noticed + LOSS_WINDOW);
+        }
+    }
+    let mut result = command.finish().await?;
+    if let (Err(error), Some(_)) = (&result, step.fault) {
+        note(&format!("  repeating it after: {error}"));
+        let repeated = until("the repeated operation succeeds", async || {
+            result = async { apps[step.app].start(cluster, step.operation)?.finish().await? }.await;
+            result.is_ok()
+        });
+        repeated.await.with_context(|| format!("{result:?}"))?;
+    }
+    result?;
+    for app in apps.iter() {
+        let lost = app.verify(cluster).await.context(app.name)?;
+        let summary = app.writers.summary(since, step.fault.map(|fault| fault.host));
+        note(&format!("  {}: {summary}, {lost} lost so far", app.name));
+    }
+    Ok(())
+}
+
+/// Causes a fault, and ends it.
+async fn inject(cluster: &mut Cluster, fault: Fault) -> anyhow::Result<()> {
+    let host = cluster.node_mut(fault.host)?.host.clone();
+    match fault.kind {
+        FaultKind::PowerCut => cluster.node_mut(fault.host)?.turn_off()?,
+        FaultKind::Partition => cluster.network.partition(&[&host.id])?,
+        FaultKind::FullDisk => host.fill_disk()?,
+    }
+    tokio::time::sleep(DURATION).await;
+    match fault.kind {
+        FaultKind::PowerCut => cluster.node_mut(fault.host)?.start_daemon().await,
+        FaultKind::Partition => cluster.network.heal(),
+        FaultKind::FullDisk => host.free_disk(),
+    }
+}
