@@ -1,10 +1,10 @@
 //! Exports the platform's images for the packages, with the files that several images have in common stored once.
 //!
-//! Each Debian layer is a complete system. Files that are identical in the same set of images move to a layer that only
-//! those images use, so every image keeps exactly its files and needs no whiteouts. The layers are not compressed,
-//! because the package compresses them better as a whole.
+//! Each Debian layer is a complete system, and several upper layers have the same program. Files that are identical in the
+//! same set of layers move to a layer that only their images use, so every image keeps exactly its files and needs no
+//! whiteouts. The layers are not compressed, because the package compresses them better as a whole.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -39,17 +39,22 @@ pub fn export(cache: &Path, out: &Path) -> anyhow::Result<()> {
     for dir in [&work, &out.join("images"), &out.join("layers")] {
         fs::create_dir_all(dir)?;
     }
-    let systems = images.iter().filter(|(_, has_debian)| *has_debian);
-    let systems: Vec<_> = systems.filter_map(|(image, _)| image.layers.first()).collect();
-    let mut parts = split(&systems, &work, &out.join("layers"), MIN_SHARED_BYTES)?.into_iter();
-    for (Built { name, layers }, has_debian) in images {
-        let mut files = has_debian.then(|| parts.next()).flatten().unwrap_or_default();
-        for layer in layers.iter().skip(usize::from(has_debian)) {
-            let file = layer.file_name().context("a layer has no file name")?;
-            fs::write(out.join("layers").join(file), fs::read(layer)?)?;
-            files.push(file.into());
-        }
-        let layers = files.iter().map(|file| Path::new("../layers").join(file)).collect();
+    // `script/package` tells the two kinds apart by their names.
+    let mut kinds = BTreeMap::<&str, BTreeSet<&PathBuf>>::new();
+    for (image, has_debian) in &images {
+        let (debian, upper) = image.layers.split_at(usize::from(*has_debian));
+        kinds.entry("debian").or_default().extend(debian);
+        kinds.entry("bin").or_default().extend(upper);
+    }
+    let mut replacements = BTreeMap::new();
+    for (kind, layers) in kinds {
+        let layers = Vec::from_iter(layers);
+        let parts = split(kind, &layers, &work, &out.join("layers"), MIN_SHARED_BYTES)?;
+        replacements.extend(layers.into_iter().cloned().zip(parts));
+    }
+    for (Built { name, layers }, _) in images {
+        let files = layers.iter().flat_map(|layer| &replacements[layer]);
+        let layers = files.map(|file| Path::new("../layers").join(file)).collect();
         fs::write(built_path(out, &name), serde_json::to_vec_pretty(&Built { name, layers })?)?;
     }
     Ok(fs::remove_dir_all(work)?)
@@ -57,6 +62,7 @@ pub fn export(cache: &Path, out: &Path) -> anyhow::Result<()> {
 
 /// For each squashfs file, the names of the new layers in `out` that replace it, bottom to top.
 fn split(
+    kind: &str,
     systems: &[&PathBuf],
     work: &Path,
     out: &Path,
@@ -84,12 +90,12 @@ fn split(
             fs::hard_link(tree(indices[0]).join(path), shared.join(path))?;
             indices.iter().try_for_each(|index| fs::remove_file(tree(*index).join(path)))?;
         }
-        let layer = squash(&shared, out)?;
+        let layer = squash(kind, &shared, out)?;
         indices.iter().for_each(|index| layers[*index].push(layer.clone()));
     }
     // An image's own layer still has all its directories. It is on top, so that their owners and modes apply.
     for (index, layers) in layers.iter_mut().enumerate() {
-        layers.push(squash(&tree(index), out)?);
+        layers.push(squash(kind, &tree(index), out)?);
     }
     Ok(layers)
 }
@@ -121,11 +127,11 @@ fn hash(file: &Path) -> io::Result<String> {
 }
 
 /// Replaces a directory with a layer in `out` that is named by its content.
-fn squash(tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
+fn squash(kind: &str, tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
     let part = out.join("part");
     // The kernel requires the declared compressor even if no block uses it.
     kit_squashfs::from_directory(tree, &part, &["-comp", "lz4", "-noD", "-noF"])?;
-    let name = format!("debian-{:.16}.squashfs", hash(&part)?);
+    let name = format!("{kind}-{:.16}.squashfs", hash(&part)?);
     fs::rename(part, out.join(&name))?;
     fs::remove_dir_all(tree)?;
     Ok(name.into())
@@ -156,9 +162,9 @@ mod tests {
             for (name, text) in files {
                 fs::write(root.join(name), text).unwrap();
             }
-            out.join(squash(&root, out).unwrap())
+            out.join(squash("debian", &root, out).unwrap())
         });
-        let layers = split(&systems.each_ref(), out, out, 5).unwrap();
+        let layers = split("debian", &systems.each_ref(), out, out, 5).unwrap();
         let names = |layer: &PathBuf| {
             let files = unpack(&out.join(layer), &root).unwrap();
             fs::remove_dir_all(&root).unwrap();
