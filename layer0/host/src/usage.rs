@@ -3,7 +3,7 @@
 //! Counters belong to a job, not to the daemon, so a restart of the daemon changes nothing. Log aggregators add
 //! them up (docs/adr/0027-metrics-collection.md).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,8 @@ use crate::runner::cgroup_of;
 
 /// How long a job is reported after it has exited.
 const EXITED_FOR: Duration = Duration::from_secs(600);
+/// A job that exited this recently may be newer than the list that it is missing from.
+const UNLISTED_GRACE: Duration = Duration::from_secs(60);
 
 /// The unit of `/proc/stat` (USER_HZ), which is the same on all supported architectures.
 const MICROS_PER_TICK: u64 = 10_000;
@@ -29,6 +31,16 @@ const MICROS_PER_TICK: u64 = 10_000;
 /// The last counters of recently exited jobs, whose cgroups are gone.
 #[derive(Debug, Default)]
 pub(crate) struct ExitedJobs(Mutex<BTreeMap<JobId, (Wall, Counters)>>);
+
+impl ExitedJobs {
+    /// Drops the counters of jobs that have left the list, and so are never reported again.
+    fn retain_listed(&self, listed: &BTreeSet<&JobId>, now: Wall) {
+        self.0.lock().retain(|id, (at, _)| {
+            listed.contains(id)
+                || now.since_epoch().saturating_sub(at.since_epoch()) < UNLISTED_GRACE
+        });
+    }
+}
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Counters {
@@ -57,7 +69,9 @@ pub(crate) async fn record_exit(host: &Host, id: &JobId, oom_kills: u64) {
 
 /// Runs on a blocking thread, because a broken disk may not respond.
 pub(crate) async fn get(State(host): State<Arc<Host>>) -> Result<Json<HostUsage>, ApiError> {
+    let now = host.clock.wall();
     let records = host.jobs.list().await;
+    host.exited.retain_listed(&records.iter().map(|record| &record.active.job.id).collect(), now);
     let read = move || {
         let (cpus, cpu_micros) = parse_stat(&fs::read_to_string("/proc/stat").unwrap_or_default());
         HostUsage {
@@ -130,6 +144,19 @@ fn parse_stat(text: &str) -> (u32, u64) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn counters_of_unlisted_jobs_are_dropped() {
+        let [listed, new, removed] =
+            ["host1-a", "host1-b", "host1-c"].map(|id| id.parse::<JobId>().unwrap());
+        let (exited, now) = (ExitedJobs::default(), Wall::from_epoch(UNLISTED_GRACE));
+        for (id, at) in [(&listed, Wall::EPOCH), (&new, now), (&removed, Wall::EPOCH)] {
+            exited.0.lock().insert(id.clone(), (at, Counters::default()));
+        }
+        exited.retain_listed(&BTreeSet::from([&listed]), now);
+        let kept: Vec<JobId> = exited.0.lock().keys().cloned().collect();
+        assert_eq!(kept, [listed, new]);
+    }
 
     #[test]
     fn busy_time_excludes_idle_and_io_wait() {
