@@ -17,7 +17,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Bytes of the file that are cached. With redb's default of 1 GiB, the records of all past jobs would stay in memory.
-const CACHE: usize = 1 << 20;
+const CACHE: usize = 256 << 10;
 
 /// A table of JSON values by key.
 pub(crate) type Table = TableDefinition<'static, &'static str, &'static [u8]>;

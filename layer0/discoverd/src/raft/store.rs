@@ -35,8 +35,8 @@ const OLD_PURGED: &str = "purged";
 pub(crate) const FILE: &str = "raft.redb";
 pub(super) const LOGS: [&str; 2] = ["log.0", "log.1"];
 
-/// Size of the database's cache, which is much larger than the metadata.
-const CACHE: usize = 16 << 20;
+/// Size of the database's cache. The metadata is small, and snapshots are rarely read.
+const CACHE: usize = 256 << 10;
 
 /// Why an operation of the store failed.
 #[derive(Debug, thiserror::Error)]

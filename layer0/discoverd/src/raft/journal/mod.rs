@@ -47,7 +47,7 @@ pub(super) struct Sizes {
 
 impl Default for Sizes {
     fn default() -> Self {
-        Self { extent: 1 << 20, full: 4 << 20, cache: 256 << 10 }
+        Self { extent: 1 << 20, full: 4 << 20, cache: 64 << 10 }
     }
 }
 
