@@ -128,6 +128,15 @@ pub struct DeploymentEvent {
     pub requests: Option<DeploymentRequests>,
 }
 
+impl DeploymentEvent {
+    /// Whether it reports that new web jobs accept requests while the deployment waits for the minimum uptime.
+    pub fn is_serving(&self) -> bool {
+        self.status == Some(DeploymentStatus::Pending)
+            && self.job_state == Some(JobState::Up)
+            && self.error.is_empty()
+    }
+}
+
 crate::names::text_enum! {
     /// The state of a deployment.
     DeploymentStatus {

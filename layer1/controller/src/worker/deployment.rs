@@ -281,8 +281,30 @@ impl DeploymentView {
         let status = rollout::evaluate(&requirements, &seen);
         if status == StepStatus::InProgress {
             self.report_waiting(claim, client, memory, &seen).await?;
+            if let Some(name) = self.serving_type(&seen)
+                && self.is_reachable_at_once(worker).await
+            {
+                let detail = EventDetail { job: Some((name, JobState::Up)), error: "" };
+                self.report_once(claim, client, memory, &detail).await?;
+            }
         }
         Ok(status)
+    }
+
+    /// A web process type with a service whose new jobs are up, unless a job of the step has exited.
+    fn serving_type<'a>(&self, seen: &'a StepObservation) -> Option<&'a str> {
+        if seen.request != RequestPhase::Complete || rollout::last_exit(seen).is_some() {
+            return None;
+        }
+        let has_service = |process: &ProcessType| {
+            let mut services = process.ports.iter().filter_map(|port| port.service.as_ref());
+            services.any(|service| !service.name.is_empty())
+        };
+        let up = seen.jobs.iter().filter(|job| job.phase == JobPhase::Up);
+        up.map(|job| job.process_type.as_str())
+            .filter(|name| *name == "web" || name.ends_with("-web"))
+            .filter(|name| self.new.processes.get(*name).is_some_and(has_service))
+            .min()
     }
 
     /// Announces what the deployment waits for and jobs that exited, each reason once.

@@ -159,6 +159,11 @@ impl DeploymentView {
         names.filter(|name| !self.proven.contains(name)).collect()
     }
 
+    /// Whether the firewalls of all hosts let requests through to a new job as soon as it is up.
+    pub(super) async fn is_reachable_at_once(&self, worker: &Worker) -> bool {
+        self.is_in_default_network || worker.0.hosts.count().await.is_ok_and(|count| count == 1)
+    }
+
     /// Process types that need no minimum uptime: those with an HTTP health check, and those that the platform's file
     /// server serves.
     ///
@@ -169,9 +174,7 @@ impl DeploymentView {
         worker: &Worker,
         db: &impl GenericClient,
     ) -> Result<BTreeSet<String>> {
-        let is_reachable_at_once = self.is_in_default_network
-            || worker.0.hosts.count().await.is_ok_and(|count| count == 1);
-        if self.is_system_app || !is_reachable_at_once {
+        if self.is_system_app || !self.is_reachable_at_once(worker).await {
             return Ok(BTreeSet::new());
         }
         let slug = match self.new.artifacts.last() {

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use controller::worker;
+use controller_api::{DeploymentEvent, EventType};
 use serde_json::{Value, json};
 
-use crate::platform::{TestPlatform, config};
+use crate::platform::{TestPlatform, config, until_finished};
 use crate::support::DEADLINE;
 
 /// Deploys a web process with this program and service, from a slug whose web type is static or not. Returns whether
@@ -56,5 +57,29 @@ async fn it_applies_to_everything_else() {
     ] {
         let case = format!("{is_static} {program} {service}");
         assert!(!completes(is_static, program, service, Duration::from_secs(2)).await, "{case}");
+    }
+}
+
+#[tokio::test]
+async fn jobs_with_a_service_are_reported_once_as_serving() {
+    for (name, expected) in [("demo-web", 1), ("", 0)] {
+        let platform = TestPlatform::start_without_worker("{}", 2).await;
+        let server = &platform.server;
+        let slow = worker::Config { min_uptime: Duration::from_secs(3), ..config(server) };
+        worker::start(slow, &platform.tasks).await.unwrap();
+        let old = server.get(&format!("/releases/{}", platform.old)).await.json();
+        let port = json!({"port": 8080, "proto": "tcp", "service": service(name, "tcp")});
+        let body = json!({"app_id": platform.app, "artifacts": old["artifacts"],
+            "processes": {"web": {"args": ["/other"], "ports": [port]}}});
+        let release = server.post("/releases", &body.to_string()).await.field("id");
+        let mut events = platform.events().await;
+        platform.deploy(&release).await;
+        let (seen, _) = until_finished(&mut events).await;
+        let reports = seen.iter().filter(|event| {
+            event.object_type == Some(EventType::Deployment)
+                && event.data_as::<DeploymentEvent>().unwrap().is_serving()
+        });
+        assert_eq!(reports.count(), expected, "{seen:?}");
+        platform.stop().await;
     }
 }

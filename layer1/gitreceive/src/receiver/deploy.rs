@@ -20,6 +20,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(20);
 /// The last lines that are shown of a job, after the error messages that precede them.
 const LINES: usize = 15;
 
+const SERVING: &str = "-----> The new release is accepting requests; checking that it stays up...";
+
 /// Why a deployment failed.
 #[derive(Debug)]
 pub(super) struct Failure {
@@ -62,6 +64,9 @@ pub(super) async fn follow(
         };
         if let Some(sentence) = event.requests.and_then(|requests| requests.sentence()) {
             terminal.print_line(&format!("       {sentence}")).await;
+        }
+        if event.is_serving() && printed.insert(SERVING.to_owned()) {
+            terminal.print_line(SERVING).await;
         }
         match event.status {
             Some(DeploymentStatus::Complete) => return Ok(Ok(())),

@@ -345,6 +345,11 @@ fn deploy(controller: &Controller, order: &Value) -> Value {
         let waiting = "nothing listens on port 8080 yet; the program runs";
         controller.tell("deployment", &id, &event("pending", waiting));
         controller.tell("deployment", &id, &event("pending", waiting));
+        if error.is_none() {
+            let up = json!({"status": "pending", "job_type": "web", "job_state": "up"});
+            controller.tell("deployment", &id, &up);
+            controller.tell("deployment", &id, &up);
+        }
     }
     controller.tell("deployment", &id, &event(status, error.unwrap_or_default()));
     json!({"id": id, "status": "pending"})

@@ -20,6 +20,7 @@ async fn a_first_push_builds_releases_and_scales() {
             "=====> Scaling initial release to web=1",
             "-----> Waiting for initial web job to start...",
             "       web: nothing listens on port 8080 yet; the program runs",
+            "-----> The new release is accepting requests; checking that it stays up...",
             "=====> Initial web job started",
             "=====> Application deployed",
         ]
