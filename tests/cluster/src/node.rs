@@ -159,8 +159,11 @@ fn enter_network(id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The directory of the built programs.
+/// The directory of the programs under test: `FLYNN_TEST_BIN`, or that of this build.
 pub fn binaries() -> anyhow::Result<PathBuf> {
+    if let Some(dir) = std::env::var_os("FLYNN_TEST_BIN") {
+        return Ok(dir.into());
+    }
     let me = std::env::current_exe()?;
     let dir = me.ancestors().find(|dir| dir.join("flynn-host").is_file());
     dir.map(Path::to_owned).context("the programs are not built: cargo build --workspace")
