@@ -19,6 +19,9 @@ use super::{Built, Selection, built, built_path, selected};
 /// Every layer costs a mount, so smaller groups of common files stay in each image's own layer.
 const MIN_SHARED_BYTES: u64 = 8 << 20;
 
+/// Without the package `flynn-build`, a host updates only the top layer of these images, so that layer must keep the builder.
+const BUILD_IMAGES: [&str; 2] = ["dockerfile", "stack-build"];
+
 /// A regular file. Equal values are interchangeable.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Entry {
@@ -39,25 +42,39 @@ pub fn export(cache: &Path, out: &Path) -> anyhow::Result<()> {
     for dir in [&work, &out.join("images"), &out.join("layers")] {
         fs::create_dir_all(dir)?;
     }
-    // `script/package` tells the two kinds apart by their names.
-    let mut kinds = BTreeMap::<&str, BTreeSet<&PathBuf>>::new();
-    for (image, has_debian) in &images {
-        let (debian, upper) = image.layers.split_at(usize::from(*has_debian));
-        kinds.entry("debian").or_default().extend(debian);
-        kinds.entry("bin").or_default().extend(upper);
-    }
-    let mut replacements = BTreeMap::new();
-    for (kind, layers) in kinds {
-        let layers = Vec::from_iter(layers);
-        let parts = split(kind, &layers, &work, &out.join("layers"), MIN_SHARED_BYTES)?;
-        replacements.extend(layers.into_iter().cloned().zip(parts));
-    }
-    for (Built { name, layers }, _) in images {
-        let files = layers.iter().flat_map(|layer| &replacements[layer]);
-        let layers = files.map(|file| Path::new("../layers").join(file)).collect();
-        fs::write(built_path(out, &name), serde_json::to_vec_pretty(&Built { name, layers })?)?;
+    for mut image in split_images(&images, &work, &out.join("layers"), MIN_SHARED_BYTES)? {
+        image.layers = image.layers.iter().map(|file| Path::new("../layers").join(file)).collect();
+        fs::write(built_path(out, &image.name), serde_json::to_vec_pretty(&image)?)?;
     }
     Ok(fs::remove_dir_all(work)?)
+}
+
+/// The images with the names of their new layers in `out`. Each comes with whether its first layer is Debian's.
+fn split_images(
+    images: &[(Built, bool)],
+    work: &Path,
+    out: &Path,
+    min_shared_bytes: u64,
+) -> anyhow::Result<Vec<Built>> {
+    // Only the layers of one group share files. `script/package` tells the two kinds apart by their names.
+    let mut groups = BTreeMap::<_, BTreeSet<&PathBuf>>::new();
+    for (image, has_debian) in images {
+        let (debian, upper) = image.layers.split_at(usize::from(*has_debian));
+        let alone = BUILD_IMAGES.iter().find(|name| **name == image.name);
+        groups.entry(("debian", None)).or_default().extend(debian);
+        groups.entry(("bin", alone)).or_default().extend(upper);
+    }
+    let mut replacements = BTreeMap::new();
+    for ((kind, _), layers) in groups {
+        let layers = Vec::from_iter(layers);
+        let parts = split(kind, &layers, work, out, min_shared_bytes)?;
+        replacements.extend(layers.into_iter().zip(parts));
+    }
+    let images = images.iter().map(|(image, _)| Built {
+        name: image.name.clone(),
+        layers: image.layers.iter().flat_map(|layer| &replacements[layer]).cloned().collect(),
+    });
+    Ok(images.collect())
 }
 
 /// For each squashfs file, the names of the new layers in `out` that replace it, bottom to top.
@@ -176,5 +193,22 @@ mod tests {
         assert_eq!(contents(2), ["libc", "perl status"]);
         assert!(layers[0][..2] == layers[1][..2] && layers[0][1] == layers[2][0]);
         assert_ne!(layers[0][2], layers[1][2]);
+    }
+
+    #[test]
+    fn programs_are_shared_except_by_build_images() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, out) = (dir.path().join("root"), dir.path());
+        let images = ["component", "registry", "dockerfile", "stack-build"].map(|name| {
+            fs::create_dir(&root).unwrap();
+            fs::write(root.join("program"), "the same everywhere").unwrap();
+            fs::write(root.join("script"), name).unwrap();
+            let layers = vec![out.join(squash("bin", &root, out).unwrap())];
+            (Built { name: name.to_owned(), layers }, false)
+        });
+        let images = split_images(&images, out, out, 5).unwrap();
+        assert_eq!(Vec::from_iter(images.iter().map(|image| image.layers.len())), [2, 2, 1, 1]);
+        assert_eq!(images[0].layers[0], images[1].layers[0]);
+        assert_eq!(unpack(&out.join(&images[3].layers[0]), &root).unwrap().len(), 2);
     }
 }
