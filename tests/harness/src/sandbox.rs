@@ -33,6 +33,19 @@ const TIMED_OUT: u8 = 124;
 /// Set for the process that becomes the sandbox's init.
 const STAGE_ENV: &str = "FLYNN_SANDBOX_STAGE";
 
+/// Keeps packets for test addresses off the machine's network: a test host without a route sends them to its gateway.
+/// These are the job networks, the test hosts' network and two documentation ranges. 100.100.100.100 is Tailscale's resolver.
+const CONTAINMENT: &str = r#"table ip sandbox {
+  chain out {
+    type filter hook postrouting priority filter;
+    oifname != "tap0" accept
+    ip daddr 100.100.100.100 th dport 53 accept
+    ip daddr { 10.57.0.0/16, 172.28.0.0/16, 198.19.0.0/16, 100.100.0.0/16 } counter drop
+    ip daddr { 172.31.0.0/24, 192.0.2.0/24, 198.51.100.0/24 } counter drop
+  }
+}
+"#;
+
 /// Runs `argv` in a sandbox and returns its exit status.
 pub fn run(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     if let Some(stage) = std::env::var_os(STAGE_ENV) {
@@ -204,6 +217,7 @@ fn init(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(&memory)?;
     command::run(&["mount", "-t", "tmpfs", "tmpfs", &memory.to_string_lossy()])?;
     command::run(&["ip", "link", "set", "lo", "up"])?;
+    command::with_input(&["nft", "-f", "-"], CONTAINMENT.as_bytes())?;
     std::fs::write(state.join("namespaces-ready"), "")?;
     wait_until_online(&state)?;
     let (program, args) = argv.split_first().context("no command")?;
