@@ -113,7 +113,8 @@ impl Host {
             }
         }
         inside(&["nft", "flush", "ruleset"])?;
-        // The routes go with the addresses.
+        inside(&["ip", "route", "flush", "type", "unreachable"])?;
+        // The other routes go with the addresses.
         inside(&["ip", "-4", "address", "flush", "dev", "eth0"])?;
         configure_address(&self.id, self.ip)
     }

@@ -20,6 +20,7 @@ mod arp;
 mod coexistence;
 mod config;
 mod databases;
+mod fallback_route;
 mod fastpath;
 mod floating_ip;
 mod groups;

@@ -27,6 +27,7 @@ use crate::addresses::{Lease, NoAddress};
 use crate::coexistence::{self, Traffic};
 use crate::config::Config;
 use crate::databases::DatabaseAccess;
+use crate::fallback_route;
 use crate::fastpath::FastPath;
 use crate::floating_ip::FloatingAddress;
 use crate::groups::{Groups, NO_GROUP};
@@ -499,6 +500,7 @@ impl Network {
             link::delete(&handle, bridge).await
         })
         .await?;
+        fallback_route::set(None).await?;
         if let Some(was_on) = state.forwarding_was_on {
             sysctl::restore_forwarding(was_on, &state.lost_by_forwarding)
                 .map_err(io_error("restore ip_forward"))?;
@@ -690,6 +692,8 @@ impl Network {
         );
         self.nft.load(&rules).await?;
         self.databases.lock().loaded = clients;
+        let tunneled = overlay.filter(|overlay| overlay.device().is_some());
+        fallback_route::set(tunneled.map(|overlay| overlay.network)).await?;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;
         Ok(())

@@ -305,3 +305,36 @@ fn isolated_apps_reach_their_jobs_on_other_hosts() {
         assert!(wrong.is_empty(), "{wrong:#?}");
     });
 }
+
+#[test]
+fn packets_for_jobs_never_take_the_default_route() {
+    in_a_world(async |world| {
+        // Connecting a UDP socket only looks up the route.
+        let source = |to: [u8; 4]| {
+            let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+            socket.connect((Ipv4Addr::from(to), 9)).ok()?;
+            Some(socket.local_addr().unwrap().ip())
+        };
+        let remote_job = [10, 77, 9, 2];
+        ip(&format!("route add default via {STRANGER}"));
+        let network = world.network().await;
+        network.set_overlay(overlay(TUNNEL, PEER)).await.unwrap();
+        assert_eq!(source(remote_job), None, "before the tunnel exists");
+
+        drop(network);
+        ip("route flush type unreachable");
+        let network = Network::open(world.config()).await.unwrap();
+        assert_eq!(source(remote_job), None, "after a reboot");
+        ip(&format!("route add 10.77.100.100/32 via {STRANGER}"));
+        assert_eq!(source([10, 77, 100, 100]), Some(HOST.into()), "the operator's own route");
+
+        tunnel(HOST, FIRST_DEVICE);
+        entries(PEER, SECOND_DEVICE);
+        assert_eq!(source(remote_job), Some(FIRST_DEVICE.into()));
+        ip("link del flannel.1");
+        assert_eq!(source(remote_job), None, "while the tunnel is replaced");
+
+        network.teardown().await.unwrap();
+        assert_eq!(source(remote_job), Some(HOST.into()));
+    });
+}
