@@ -8,6 +8,7 @@
 //! changed.
 
 use std::ffi::OsString;
+use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
@@ -33,18 +34,9 @@ const TIMED_OUT: u8 = 124;
 /// Set for the process that becomes the sandbox's init.
 const STAGE_ENV: &str = "FLYNN_SANDBOX_STAGE";
 
-/// Keeps packets for test addresses off the machine's network: a test host without a route sends them to its gateway.
-/// These are the job networks, the test hosts' network and two documentation ranges. 100.100.100.100 is Tailscale's resolver.
-const CONTAINMENT: &str = r#"table ip sandbox {
-  chain out {
-    type filter hook postrouting priority filter;
-    oifname != "tap0" accept
-    ip daddr 100.100.100.100 th dport 53 accept
-    ip daddr { 10.57.0.0/16, 172.28.0.0/16, 198.19.0.0/16, 100.100.0.0/16 } counter drop
-    ip daddr { 172.31.0.0/24, 192.0.2.0/24, 198.51.100.0/24 } counter drop
-  }
-}
-"#;
+/// The job networks, the test hosts' network and two documentation ranges.
+const TEST_NETWORKS: &str = "10.57.0.0/16, 172.28.0.0/16, 198.19.0.0/16, 100.100.0.0/16, \
+    172.31.0.0/24, 192.0.2.0/24, 198.51.100.0/24";
 
 /// Runs `argv` in a sandbox and returns its exit status.
 pub fn run(argv: &[OsString]) -> anyhow::Result<ExitCode> {
@@ -217,7 +209,8 @@ fn init(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(&memory)?;
     command::run(&["mount", "-t", "tmpfs", "tmpfs", &memory.to_string_lossy()])?;
     command::run(&["ip", "link", "set", "lo", "up"])?;
-    command::with_input(&["nft", "-f", "-"], CONTAINMENT.as_bytes())?;
+    let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+    command::with_input(&["nft", "-f", "-"], containment(&resolver).as_bytes())?;
     std::fs::write(state.join("namespaces-ready"), "")?;
     wait_until_online(&state)?;
     let (program, args) = argv.split_first().context("no command")?;
@@ -226,6 +219,21 @@ fn init(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     command.process_group(0);
     let child = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
     reap_until(libc::pid_t::try_from(child.id())?)
+}
+
+/// Rules that keep packets for test addresses off the machine's network: a test host without a route sends them to its
+/// gateway. The name servers in `resolv_conf` stay reachable, because those of AWS and Tailscale have such addresses.
+fn containment(resolv_conf: &str) -> String {
+    let servers = resolv_conf.lines().filter_map(|line| {
+        let ip: Ipv4Addr =
+            line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok()?;
+        Some(format!("ip daddr {ip} th dport 53 accept\n"))
+    });
+    format!(
+        "table ip sandbox {{\nchain out {{\ntype filter hook postrouting priority filter;\n{}\
+         oifname tap0 ip daddr {{ {TEST_NETWORKS} }} counter drop\n}}\n}}\n",
+        servers.collect::<String>()
+    )
 }
 
 /// Mounts /proc for the new process namespace, and a directory for named network namespaces.
@@ -327,5 +335,13 @@ mod tests {
         assert_eq!(limit(None).unwrap(), LIMIT);
         assert_eq!(limit(Some("60")).unwrap(), Duration::from_secs(60));
         assert!(limit(Some("soon")).is_err());
+    }
+
+    #[test]
+    fn only_the_name_servers_are_exempt_from_containment() {
+        let rules =
+            containment("# nameserver 10.57.0.1\nnameserver\t172.31.0.2 # VPC\nnameserver ::1\n");
+        let accepted = Vec::from_iter(rules.lines().filter(|rule| rule.ends_with("accept")));
+        assert_eq!(accepted, ["ip daddr 172.31.0.2 th dport 53 accept"]);
     }
 }
