@@ -13,21 +13,33 @@ use rtnetlink::packet_route::route::{
 };
 
 use crate::link::{LinkError, request, with_netlink};
+use crate::overlay::Overlay;
 
 /// `proto 242` in `ip route`. The overlay owns 241.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(242);
 
-/// Adds the route for this network, and removes that of any other.
-pub(crate) async fn set(network: Option<Block>) -> Result<(), LinkError> {
+/// Adds the route if the overlay has a tunnel. This changes nothing if the route exists.
+pub(crate) async fn add(overlay: Option<&Overlay>) -> Result<(), LinkError> {
+    let Some(network) = tunneled_network(overlay) else { return Ok(()) };
+    let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        .destination_prefix(network.first(), network.prefix_len())
+        .kind(RouteType::Unreachable)
+        .protocol(PROTOCOL)
+        .priority(u32::MAX);
     with_netlink(async |handle| {
-        let route = RouteMessageBuilder::<Ipv4Addr>::new;
-        if let Some(network) = network {
-            let wanted = route().destination_prefix(network.first(), network.prefix_len());
-            let wanted = wanted.kind(RouteType::Unreachable).protocol(PROTOCOL).priority(u32::MAX);
-            let addition = handle.route().add(wanted.build()).replace().execute();
-            request("add", "the job network's fallback route", addition).await?;
-        }
-        let listing = handle.route().get(route().build()).execute().try_collect();
+        let addition = handle.route().add(route.build()).replace().execute();
+        request("add", "the job network's fallback route", addition).await
+    })
+    .await
+}
+
+/// Adds the route for this overlay, and removes that of any other.
+pub(crate) async fn set(overlay: Option<&Overlay>) -> Result<(), LinkError> {
+    add(overlay).await?;
+    let network = tunneled_network(overlay);
+    with_netlink(async |handle| {
+        let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
+        let listing = handle.route().get(query).execute().try_collect();
         let mut stale: Vec<RouteMessage> = request("list", "routes", listing).await?;
         stale.retain(|it| it.header.protocol == PROTOCOL && destination(it) != network);
         for route in stale {
@@ -36,6 +48,10 @@ pub(crate) async fn set(network: Option<Block>) -> Result<(), LinkError> {
         Ok(())
     })
     .await
+}
+
+fn tunneled_network(overlay: Option<&Overlay>) -> Option<Block> {
+    overlay.filter(|overlay| overlay.device().is_some()).map(|overlay| overlay.network)
 }
 
 fn destination(route: &RouteMessage) -> Option<Block> {

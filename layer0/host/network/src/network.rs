@@ -305,6 +305,8 @@ impl Network {
         let found = self.nft.rules_of(&self.config.table).await?;
         let wanted = self.loaded().clone();
         if found.is_some() && found == wanted {
+            // A network manager may have removed it.
+            fallback_route::add(state.overlay.as_ref()).await?;
             return Ok(false);
         }
         self.load_all_rules(&state).await?;
@@ -692,8 +694,7 @@ impl Network {
         );
         self.nft.load(&rules).await?;
         self.databases.lock().loaded = clients;
-        let tunneled = overlay.filter(|overlay| overlay.device().is_some());
-        fallback_route::set(tunneled.map(|overlay| overlay.network)).await?;
+        fallback_route::set(overlay).await?;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;
         Ok(())

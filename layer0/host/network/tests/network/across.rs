@@ -325,6 +325,9 @@ fn packets_for_jobs_never_take_the_default_route() {
         ip("route flush type unreachable");
         let network = Network::open(world.config()).await.unwrap();
         assert_eq!(source(remote_job), None, "after a reboot");
+        ip("route flush type unreachable");
+        assert!(!network.keep_firewall().await.unwrap());
+        assert_eq!(source(remote_job), None, "after another program removed the route");
         ip(&format!("route add 10.77.100.100/32 via {STRANGER}"));
         assert_eq!(source([10, 77, 100, 100]), Some(HOST.into()), "the operator's own route");
 
