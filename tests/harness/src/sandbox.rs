@@ -34,9 +34,9 @@ const TIMED_OUT: u8 = 124;
 /// Set for the process that becomes the sandbox's init.
 const STAGE_ENV: &str = "FLYNN_SANDBOX_STAGE";
 
-/// The job networks, the test hosts' network and two documentation ranges.
+/// The job networks, the test hosts' network, the plain WireGuard tunnel's and the documentation ranges.
 const TEST_NETWORKS: &str = "10.57.0.0/16, 172.28.0.0/16, 198.19.0.0/16, 100.100.0.0/16, \
-    172.31.0.0/24, 192.0.2.0/24, 198.51.100.0/24";
+    172.31.0.0/24, 198.18.0.0/24, 192.0.2.0/24, 198.51.100.0/24, 203.0.113.0/24";
 
 /// Runs `argv` in a sandbox and returns its exit status.
 pub fn run(argv: &[OsString]) -> anyhow::Result<ExitCode> {
@@ -343,5 +343,23 @@ mod tests {
             containment("# nameserver 10.57.0.1\nnameserver\t172.31.0.2 # VPC\nnameserver ::1\n");
         let accepted = Vec::from_iter(rules.lines().filter(|rule| rule.ends_with("accept")));
         assert_eq!(accepted, ["ip daddr 172.31.0.2 th dport 53 accept"]);
+    }
+
+    #[test]
+    fn the_default_and_legacy_job_networks_are_contained() {
+        let source = include_str!("../../../layer0/overlay/netplan/src/job_network.rs");
+        for name in ["const DEFAULT_NETWORKS", "const LEGACY_NETWORK"] {
+            let definition = source.split_once(name).unwrap().1.split_once(";\n").unwrap().0;
+            let blocks = Vec::from_iter(definition.split("Block::new([").skip(1));
+            assert!(!blocks.is_empty(), "cannot parse {name}");
+            for block in blocks {
+                let network =
+                    block.split_once(')').unwrap().0.replace("], ", "/").replace(", ", ".");
+                assert!(
+                    TEST_NETWORKS.split(", ").any(|it| it == network),
+                    "{network} is not blocked"
+                );
+            }
+        }
     }
 }

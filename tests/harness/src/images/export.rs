@@ -211,4 +211,15 @@ mod tests {
         assert_eq!(images[0].layers[0], images[1].layers[0]);
         assert_eq!(unpack(&out.join(&images[3].layers[0]), &root).unwrap().len(), 2);
     }
+
+    #[test]
+    fn bootstrap_and_the_package_script_name_the_same_build_images() {
+        let definition =
+            format!("BUILD_IMAGES: [&str; {}] = {BUILD_IMAGES:?};", BUILD_IMAGES.len());
+        assert!(include_str!("../../../../bootstrap/src/platform.rs").contains(&definition));
+        let words = include_str!("../../../../script/package").split_whitespace();
+        let excluded =
+            words.filter_map(|word| word.strip_prefix("--exclude=")?.strip_suffix(".json"));
+        assert_eq!(Vec::from_iter(excluded), BUILD_IMAGES);
+    }
 }
