@@ -61,7 +61,10 @@ impl Feed {
 
     /// The next lines; empty when all lines written before the call were returned.
     pub(crate) fn next_batch(&mut self) -> io::Result<Batch> {
-        let (newest, heads) = self.logs.heads();
+        // Idle and deleted apps are left out, so that a batch allocates nothing for them.
+        let (newest, heads) = self.logs.heads(|stem, head| {
+            !self.has_started || head > self.after || self.sources.contains_key(stem)
+        });
         let Some(newest) = newest else { return Ok(Batch::default()) };
         for (stem, head) in heads {
             self.refresh(&stem, head, newest)?;
@@ -95,12 +98,10 @@ impl Feed {
     fn refresh(&mut self, stem: &str, head: Option<Position>, newest: Position) -> io::Result<()> {
         let is_new = !self.sources.contains_key(stem);
         if is_new {
-            let source = if !self.has_started {
-                Source::open(self.logs.dir(), stem, Start::Recent(MAX_HISTORY))?
-            } else if head > self.after {
+            let source = if self.has_started {
                 Source::resume(self.logs.dir(), stem, self.after)?
             } else {
-                return Ok(());
+                Source::open(self.logs.dir(), stem, Start::Recent(MAX_HISTORY))?
             };
             self.sources.insert(stem.to_owned(), source);
         }

@@ -41,6 +41,8 @@ pub(crate) struct Logs {
     inner: Mutex<Inner>,
     /// Bytes of removed files that are not recorded yet.
     removed: AtomicU64,
+    /// Position of the newest line that an earlier daemon wrote.
+    inherited: Option<Position>,
     /// Position of the newest line.
     newest: watch::Sender<Option<Position>>,
 }
@@ -48,9 +50,10 @@ pub(crate) struct Logs {
 #[derive(Debug)]
 struct Inner {
     open: BTreeMap<String, AppLog>,
-    /// Apps that have files, by file stem, with the newest line that this daemon wrote.
-    heads: BTreeMap<String, Option<Position>>,
-    /// The last line of each app, also of an earlier daemon's.
+    /// File stems that are missing from `last`, because their files are empty or have a damaged end.
+    unmarked: BTreeSet<String>,
+    /// The last line of each app by file stem, also of an earlier daemon's. An entry outlives its files, because
+    /// drains count lost lines by its number.
     last: BTreeMap<String, Mark>,
     /// The size of all files when space on the disk became short, as long as it is.
     frozen_at: Option<u64>,
@@ -68,17 +71,20 @@ struct AppLog {
 impl Logs {
     pub(crate) fn open(dir: PathBuf, file_bound: Bytes, total_bound: Bytes) -> io::Result<Self> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
-        let heads: BTreeMap<_, _> = apps_in(&dir)?.into_iter().map(|stem| (stem, None)).collect();
-        let mut last = BTreeMap::new();
-        for stem in heads.keys() {
-            last.extend(last_mark(&dir, stem)?.map(|mark| (stem.clone(), mark)));
+        let (mut last, mut unmarked) = (BTreeMap::new(), BTreeSet::new());
+        for stem in apps_in(&dir)? {
+            if let Some(mark) = last_mark(&dir, &stem)? {
+                last.insert(stem, mark);
+            } else {
+                unmarked.insert(stem);
+            }
         }
-        let newest = last.values().map(|mark| mark.position).max();
+        let inherited = last.values().map(|mark| mark.position).max();
         let open = BTreeMap::new();
-        let inner = Mutex::new(Inner { open, heads, last, frozen_at: None, has_grown: true });
+        let inner = Mutex::new(Inner { open, unmarked, last, frozen_at: None, has_grown: true });
         let (file_bound, total_bound) = (file_bound.0, total_bound.0);
-        let (removed, newest) = (AtomicU64::new(0), watch::Sender::new(newest));
-        Ok(Self { dir, file_bound, total_bound, inner, removed, newest })
+        let (removed, newest) = (AtomicU64::new(0), watch::Sender::new(inherited));
+        Ok(Self { dir, file_bound, total_bound, inner, removed, inherited, newest })
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -118,8 +124,8 @@ impl Logs {
         log.written.send_replace(position.seq);
         inner.has_grown = true;
         if has_app {
-            inner.last.insert(name.clone(), Mark { position, number });
-            inner.heads.insert(name, Some(position));
+            inner.unmarked.remove(&name);
+            inner.last.insert(name, Mark { position, number });
         }
         self.newest.send_replace(Some(position));
         Ok(())
@@ -164,10 +170,19 @@ impl Logs {
         self.newest.subscribe()
     }
 
-    /// Positions of the newest line and of the newest line of each app.
-    pub(super) fn heads(&self) -> (Option<Position>, Vec<(String, Option<Position>)>) {
+    /// Positions of the newest line and of each selected app's head: its newest line that this daemon wrote.
+    pub(super) fn heads(
+        &self,
+        select: impl Fn(&str, Option<Position>) -> bool,
+    ) -> (Option<Position>, Vec<(String, Option<Position>)>) {
         let inner = self.inner.lock();
-        let heads = inner.heads.iter().map(|(stem, head)| (stem.clone(), *head)).collect();
+        let head = |mark: &Mark| (Some(mark.position) > self.inherited).then_some(mark.position);
+        let marked = inner.last.iter().map(|(stem, mark)| (stem.as_str(), head(mark)));
+        let heads = marked
+            .chain(inner.unmarked.iter().map(|stem| (stem.as_str(), None)))
+            .filter(|&(stem, head)| select(stem, head))
+            .map(|(stem, head)| (stem.to_owned(), head))
+            .collect();
         (*self.newest.borrow(), heads)
     }
 
@@ -348,6 +363,20 @@ mod tests {
             assert!(fs::read_to_string(file).unwrap().contains(line));
         }
         assert!(flood(false) > frozen_at);
+    }
+
+    #[test]
+    fn heads_list_each_selected_app_once_after_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || Logs::open(dir.path().to_owned(), Bytes(4000), Bytes(8000)).unwrap();
+        let (old, empty) = (id('a').to_string(), id('b').to_string());
+        write(&open(), 'a', "old");
+        fs::write(dir.path().join(format!("{empty}.log")), "").unwrap();
+        let logs = open();
+        assert_eq!(logs.heads(|_, _| true).1, [(old.clone(), None), (empty.clone(), None)]);
+        write(&logs, 'b', "new");
+        assert_eq!(logs.heads(|_, _| true).1, [(old, None), (empty.clone(), logs.newest())]);
+        assert_eq!(logs.heads(|_, head| head.is_some()).1, [(empty, logs.newest())]);
     }
 
     fn id(app: char) -> AppId {
