@@ -34,9 +34,9 @@ const TIMED_OUT: u8 = 124;
 /// Set for the process that becomes the sandbox's init.
 const STAGE_ENV: &str = "FLYNN_SANDBOX_STAGE";
 
-/// The job networks, the test hosts' network, the plain WireGuard tunnel's and the documentation ranges.
+/// The job networks, the test hosts' network, the benchmarks' baseline networks and two documentation ranges.
 const TEST_NETWORKS: &str = "10.57.0.0/16, 172.28.0.0/16, 198.19.0.0/16, 100.100.0.0/16, \
-    172.31.0.0/24, 198.18.0.0/24, 192.0.2.0/24, 198.51.100.0/24, 203.0.113.0/24";
+    172.31.0.0/24, 198.18.0.0/23, 192.0.2.0/24, 198.51.100.0/24";
 
 /// Runs `argv` in a sandbox and returns its exit status.
 pub fn run(argv: &[OsString]) -> anyhow::Result<ExitCode> {
