@@ -223,6 +223,31 @@ test_pruning_keeps_the_dependencies_of_all_members() {
   done
 }
 
+test_npm_is_skipped_only_without_work() {
+  local install='npm() { echo "npm $1"; }; install_with_npm with' json file
+  for json in '{"dependencies": {"a": "1"}}' '{"devDependencies": {"a": "1"}}' '{"workspaces": ["a"]}' \
+    '{"scripts": {"postinstall": "a"}}' '{"scripts": {"prepare": "a"}}' '{"scripts": 1}'; do
+    put package.json "$json"
+    same "$(value 10-nodejs "$install")" 'npm install'
+  done
+  put package.json '{"dependencies": {}, "scripts": {"start": "node ."}}'
+  same "$(value 10-nodejs "$install")" 'Skipped: package.json lists no dependencies'
+  for file in package-lock.json binding.gyp .npmrc node_modules; do
+    touch "$file"
+    contains "$(value 10-nodejs "$install")" 'npm '
+    rm "$file"
+  done
+}
+
+test_package_json_keys_may_have_escapes() {
+  local key
+  for key in '@a/b' '@a\/b' '\u0040a/b'; do
+    put package.json '{' "\"dependencies\": {\"$key\": \"1\"}}"
+    same "$(in_pack 10-nodejs 'depends_on @a/b')" 'status 0'
+    same "$(in_pack 10-nodejs 'depends_on b || has_script @a/b || exit 1')" 'status 1'
+  done
+}
+
 test_bun_is_selected_by_its_lock_file() {
   put package.json '{}'
   put bun.lock ''
