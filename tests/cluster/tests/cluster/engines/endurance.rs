@@ -62,7 +62,9 @@ fn no_write_is_lost_among_operations_and_faults() {
             }
         }
         for app in &apps {
-            note(&format!("{} in total: {}", app.name, app.writers.summary(started, None)));
+            let mut total = app.writers.summary(started, None);
+            total.pause = app.longest_pause;
+            note(&format!("{} in total: {total}", app.name));
         }
         Ok(())
     });
@@ -111,10 +113,20 @@ async fn run_step(cluster: &mut Cluster, apps: &mut [App], step: Step) -> anyhow
         repeated.await.with_context(|| format!("{result:?}"))?;
     }
     result?;
-    for app in apps.iter() {
+    for app in apps.iter_mut() {
         let lost = app.verify(cluster).await.context(app.name)?;
         let summary = app.writers.summary(since, step.fault.map(|fault| fault.host));
+        app.longest_pause = app.longest_pause.max(summary.pause);
         note(&format!("  {}: {summary}, {lost} lost so far", app.name));
+    }
+    if matches!(step.operation, Operation::DatabaseMove) {
+        // The old server reserves a sixth of each host's disk. A host may still be recovering from the fault.
+        let mut last = Ok(0);
+        let removed = until("the old server is removed", async || {
+            last = apps::remove_unused_servers(&cluster.platform);
+            last.is_ok()
+        });
+        removed.await.with_context(|| format!("{last:?}"))?;
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Clients that add items to an example app all the time, and the record of what was acknowledged to them.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
@@ -99,14 +100,28 @@ impl Writers {
     }
 
     /// What the clients saw since a time. The client of a `failed` host is not counted.
-    pub(super) fn summary(&self, since: Instant, failed: Option<usize>) -> String {
+    pub(super) fn summary(&self, since: Instant, failed: Option<usize>) -> Summary {
         let requests = self.requests();
         let counted = requests.iter().filter(|it| it.time.end > since && Some(it.host) != failed);
         let (acknowledged, errors): (Vec<_>, Vec<_>) = counted.partition(|it| it.is_acknowledged);
         let times: Vec<_> =
             [since].into_iter().chain(acknowledged.iter().map(|it| it.time.end)).collect();
         let pause = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-        let (written, errors) = (acknowledged.len(), errors.len());
-        format!("longest pause {pause:.1?}, {written} writes, {errors} failed requests")
+        Summary { pause, written: acknowledged.len(), errors: errors.len() }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Summary {
+    /// The longest time between two acknowledged writes.
+    pub(super) pause: Duration,
+    written: usize,
+    errors: usize,
+}
+
+impl fmt::Display for Summary {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { pause, written, errors } = self;
+        write!(formatter, "longest pause {pause:.1?}, {written} writes, {errors} failed requests")
     }
 }

@@ -55,6 +55,8 @@ pub(super) struct App {
     pub(super) writers: Writers,
     /// When an asynchronous engine may have lost writes.
     pub(super) faults: Vec<Range<Instant>>,
+    /// The maximum over all steps, each without the client of its failed host.
+    pub(super) longest_pause: Duration,
 }
 
 /// Deploys all apps, and starts their clients.
@@ -80,7 +82,14 @@ pub(super) async fn deploy(cluster: &Cluster) -> anyhow::Result<Vec<App>> {
         }
         let name = engine.map_or(VOLUME_APP, |engine| engine.app);
         let writers = Writers::start(cluster, name, PAUSE)?;
-        let app = App { name, engine, example, writers, faults: Vec::new() };
+        let app = App {
+            name,
+            engine,
+            example,
+            writers,
+            faults: Vec::new(),
+            longest_pause: Duration::ZERO,
+        };
         app.verify(cluster).await.context(name)?;
         apps.push(app);
     }
@@ -138,7 +147,7 @@ impl App {
 }
 
 /// Frees the disk space of the servers that earlier moves have left. Returns the highest memory limit of any server.
-fn remove_unused_servers(platform: &Platform) -> anyhow::Result<u64> {
+pub(super) fn remove_unused_servers(platform: &Platform) -> anyhow::Result<u64> {
     let servers: Vec<TeamServer> =
         serde_json::from_str(&platform.flynn(&["resource", "servers", "--json"])?)?;
     for server in servers.iter().filter(|server| server.resources.is_empty()) {
