@@ -223,22 +223,6 @@ test_pruning_keeps_the_dependencies_of_all_members() {
   done
 }
 
-test_npm_is_skipped_only_without_work() {
-  local install='npm() { echo "npm $1"; }; install_with_npm with' json file
-  for json in '{"dependencies": {"a": "1"}}' '{"devDependencies": {"a": "1"}}' '{"workspaces": ["a"]}' \
-    '{"scripts": {"postinstall": "a"}}' '{"scripts": {"prepare": "a"}}' '{"scripts": 1}'; do
-    put package.json "$json"
-    same "$(value 10-nodejs "$install")" 'npm install'
-  done
-  put package.json '{"dependencies": {}, "scripts": {"start": "node ."}}'
-  same "$(value 10-nodejs "$install")" 'Skipped: package.json lists no dependencies'
-  for file in package-lock.json binding.gyp .npmrc node_modules; do
-    touch "$file"
-    contains "$(value 10-nodejs "$install")" 'npm '
-    rm "$file"
-  done
-}
-
 test_package_json_keys_may_have_escapes() {
   local key
   for key in '@a/b' '@a\/b' '\u0040a/b'; do

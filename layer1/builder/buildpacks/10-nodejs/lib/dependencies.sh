@@ -55,19 +55,6 @@ needs_key() {
     grep -qsE 'git\+ssh://|ssh://|git@' package.json package-lock.json npm-shrinkwrap.json yarn.lock pnpm-lock.yaml bun.lock
 }
 
-# Whether `npm install` without a lock file would have nothing to install, remove, run or check. npm is slow to start.
-npm_has_no_work() {
-  local file
-  for file in node_modules .npmrc ./*.gyp; do
-    [ ! -e "$file" ] || return 1
-  done
-  [ -z "${NPM_CONFIG_ENGINE_STRICT:-}${npm_config_engine_strict:-}" ] || return 1
-  jq -e '[.dependencies, .devDependencies, .optionalDependencies, .peerDependencies, .bundleDependencies,
-    .bundledDependencies, .workspaces, .devEngines, .os, .cpu, .libc,
-    (.scripts | .preinstall, .install, .postinstall, .prepublish, .preprepare, .prepare, .postprepare)]
-    | all(. == null or . == {})' package.json >/dev/null 2>&1
-}
-
 install_with_npm() {
   local options=(--include=dev --loglevel=error)
   [ "$1" = with ] || options+=(--ignore-scripts)
@@ -75,8 +62,6 @@ install_with_npm() {
     npm install "${options[@]}"
   elif [ -f package-lock.json ] || [ -f npm-shrinkwrap.json ]; then
     npm ci "${options[@]}"
-  elif npm_has_no_work; then
-    echo 'Skipped: package.json lists no dependencies'
   else
     npm install --no-package-lock "${options[@]}"
   fi
