@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host_api::{Credential, MemberChange};
+use host_network::Block;
 use kit_backoff::Backoff;
 
 use crate::credential;
@@ -84,22 +85,46 @@ pub(crate) async fn discoverd_of_peers(host: &Arc<Host>) -> String {
     }
     let mut pauses = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX, rand::random());
     loop {
-        for ip in &host.config.peer_ips {
-            if *ip != host.config.external_ip
-                && let Some(found) = discoverd_of(host, &url(host, *ip)).await
-            {
-                return found;
+        if let Some(Cluster { discoverd, job_network }) = find_cluster(host).await {
+            let Some(network) = job_network else { return discoverd };
+            // Once the host is registered, it and its jobs connect to jobs on other hosts.
+            match host.network.guard_joined_network(network).await {
+                Ok(()) => return discoverd,
+                Err(error) => {
+                    tracing::error!(%error, "cannot add the job network's fallback route, retrying");
+                }
             }
         }
         tokio::time::sleep(pauses.next_delay()).await;
     }
 }
 
-async fn discoverd_of(host: &Host, url: &str) -> Option<String> {
+/// What a peer reports about the cluster.
+struct Cluster {
+    discoverd: String,
+    /// Absent during the bootstrap, and on a peer that is joining too.
+    job_network: Option<Block>,
+}
+
+/// Prefers a peer that knows the job network.
+async fn find_cluster(host: &Host) -> Option<Cluster> {
+    let mut incomplete = None;
+    for ip in host.config.peer_ips.iter().filter(|ip| **ip != host.config.external_ip) {
+        match query_peer(host, &url(host, *ip)).await {
+            Some(cluster) if cluster.job_network.is_some() => return Some(cluster),
+            cluster => incomplete = incomplete.or(cluster),
+        }
+    }
+    incomplete
+}
+
+async fn query_peer(host: &Host, url: &str) -> Option<Cluster> {
     let own = host.settings.now().credential;
     let client = credential::client(url, own.as_ref().map_or("", Credential::sent)).ok()?;
     let status = tokio::time::timeout(PEER_TIMEOUT, client.status()).await.ok()?.ok()?;
-    status.discoverd.map(|discoverd| discoverd.url).filter(|url| !url.is_empty())
+    let discoverd = status.discoverd.map(|it| it.url).filter(|url| !url.is_empty())?;
+    let job_network = status.network.and_then(|it| it.overlay?.network.parse().ok());
+    Some(Cluster { discoverd, job_network })
 }
 
 /// URL of a member's API; all hosts of a cluster use the same port.

@@ -52,6 +52,8 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn guard_floating_ip(&self, _: Option<FloatingPorts>) -> Result<(), NetworkError> {
         Ok(())
     }
+    /// Makes the job network unreachable until the overlay is set.
+    async fn guard_joined_network(&self, network: Block) -> Result<(), NetworkError>;
     /// Sets how other hosts' jobs are reached.
     async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError>;
     /// Whether the firewall needs the owners of jobs on other hosts.
@@ -148,6 +150,9 @@ impl NetworkDriver for Network {
     }
     async fn set_known_hosts(&self, hosts: Vec<Ipv4Addr>) -> Result<(), NetworkError> {
         Self::set_known_hosts(self, hosts).await
+    }
+    async fn guard_joined_network(&self, network: Block) -> Result<(), NetworkError> {
+        Self::guard_joined_network(self, network).await
     }
     async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError> {
         Self::set_overlay(self, overlay).await

@@ -1,4 +1,4 @@
-//! Makes the job network unreachable while the tunnel between hosts is missing, as it is after a boot.
+//! Makes the job network unreachable while the tunnel between hosts is missing, as it is after a boot and during a join.
 //!
 //! Otherwise, requests to other hosts' jobs would follow the default route, unencrypted. The route has the lowest priority,
 //! so it does not apply while the tunnel exists, and more specific routes keep working.
@@ -13,14 +13,14 @@ use rtnetlink::packet_route::route::{
 };
 
 use crate::link::{LinkError, request, with_netlink};
-use crate::overlay::Overlay;
+use crate::state_file::NetworkState;
 
 /// `proto 242` in `ip route`. The overlay owns 241.
 const PROTOCOL: RouteProtocol = RouteProtocol::Other(242);
 
-/// Adds the route if the overlay has a tunnel. This changes nothing if the route exists.
-pub(crate) async fn add(overlay: Option<&Overlay>) -> Result<(), LinkError> {
-    let Some(network) = tunneled_network(overlay) else { return Ok(()) };
+/// Adds the route if this state needs one. This changes nothing if the route exists.
+pub(crate) async fn add(state: &NetworkState) -> Result<(), LinkError> {
+    let Some(network) = guarded_network(state) else { return Ok(()) };
     let route = RouteMessageBuilder::<Ipv4Addr>::new()
         .destination_prefix(network.first(), network.prefix_len())
         .kind(RouteType::Unreachable)
@@ -33,10 +33,10 @@ pub(crate) async fn add(overlay: Option<&Overlay>) -> Result<(), LinkError> {
     .await
 }
 
-/// Adds the route for this overlay, and removes that of any other.
-pub(crate) async fn set(overlay: Option<&Overlay>) -> Result<(), LinkError> {
-    add(overlay).await?;
-    let network = tunneled_network(overlay);
+/// Adds the route for this state, and removes any other.
+pub(crate) async fn set(state: &NetworkState) -> Result<(), LinkError> {
+    add(state).await?;
+    let network = guarded_network(state);
     with_netlink(async |handle| {
         let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let listing = handle.route().get(query).execute().try_collect();
@@ -50,8 +50,11 @@ pub(crate) async fn set(overlay: Option<&Overlay>) -> Result<(), LinkError> {
     .await
 }
 
-fn tunneled_network(overlay: Option<&Overlay>) -> Option<Block> {
-    overlay.filter(|overlay| overlay.device().is_some()).map(|overlay| overlay.network)
+fn guarded_network(state: &NetworkState) -> Option<Block> {
+    match &state.overlay {
+        Some(overlay) => overlay.device().map(|_| overlay.network),
+        None => state.joined_network,
+    }
 }
 
 fn destination(route: &RouteMessage) -> Option<Block> {

@@ -233,6 +233,14 @@ impl Network {
         self.save_and_apply(&state, None).await
     }
 
+    /// Makes the job network of the cluster that this host joins unreachable until [`set_overlay`](Self::set_overlay).
+    pub async fn guard_joined_network(&self, network: Block) -> Result<(), NetworkError> {
+        let mut state = self.state.lock().await;
+        state.joined_network = Some(network);
+        self.save(&state).await?;
+        Ok(fallback_route::set(&state).await?)
+    }
+
     /// Sets how other hosts' jobs are reached. The rules are replaced atomically; open connections
     /// stay.
     pub async fn set_overlay(&self, overlay: Overlay) -> Result<(), NetworkError> {
@@ -306,7 +314,7 @@ impl Network {
         let wanted = self.loaded().clone();
         if found.is_some() && found == wanted {
             // A network manager may have removed it.
-            fallback_route::add(state.overlay.as_ref()).await?;
+            fallback_route::add(&state).await?;
             return Ok(false);
         }
         self.load_all_rules(&state).await?;
@@ -502,7 +510,7 @@ impl Network {
             link::delete(&handle, bridge).await
         })
         .await?;
-        fallback_route::set(None).await?;
+        fallback_route::set(&NetworkState::default()).await?;
         if let Some(was_on) = state.forwarding_was_on {
             sysctl::restore_forwarding(was_on, &state.lost_by_forwarding)
                 .map_err(io_error("restore ip_forward"))?;
@@ -694,7 +702,7 @@ impl Network {
         );
         self.nft.load(&rules).await?;
         self.databases.lock().loaded = clients;
-        fallback_route::set(overlay).await?;
+        fallback_route::set(state).await?;
         let loaded = self.nft.rules_of(&self.config.table).await?;
         *self.loaded() = loaded;
         Ok(())

@@ -12,6 +12,7 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use kit_atomic_file::unless_missing;
+use netplan::Block;
 use serde::{Deserialize, Serialize};
 
 use crate::addresses::Addresses;
@@ -37,6 +38,9 @@ pub(crate) struct NetworkState {
     pub(crate) known_hosts: Vec<Ipv4Addr>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) overlay: Option<Overlay>,
+    /// The job network of the cluster that this host joins. It applies only while `overlay` is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) joined_network: Option<Block>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) floating_ip: Option<FloatingPorts>,
     pub(crate) addresses: Addresses,

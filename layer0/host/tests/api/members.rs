@@ -89,6 +89,7 @@ async fn member(tasks: &Tasks) -> (std::net::SocketAddr, Registered) {
         let text = serde_json::json!({
             "id": "host2", "pid": 1, "url": format!("http://{addr}"), "version": "dev",
             "discoverd": DiscoverdConfig { url: format!("http://{addr}"), ..Default::default() },
+            "network": {"subnet": "10.77.1.1/24", "overlay": {"network": "10.77.0.0/16", "backend": "alloc"}},
         });
         kit_http::Json(serde_json::from_value::<HostStatus>(text).unwrap())
     };
@@ -126,6 +127,7 @@ async fn a_new_host_registers_in_the_cluster_before_it_has_discoverd() {
     };
     tokio::time::timeout(TIMEOUT, seen).await.unwrap();
     assert_eq!(registered.lock().unwrap()[0]["meta"]["id"], "host1");
+    assert_eq!(machine.guarded_network().as_deref(), Some("10.77.0.0/16"));
     assert_eq!(
         host.client.status().await.unwrap().discoverd,
         None,

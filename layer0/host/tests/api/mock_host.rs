@@ -33,6 +33,7 @@ pub(crate) const JOB_IP: Ipv4Addr = Ipv4Addr::new(127, 77, 0, 9);
 #[derive(Debug, Default)]
 struct MockNetwork {
     known_hosts: Mutex<Vec<Ipv4Addr>>,
+    guarded: Mutex<Option<String>>,
     wireguard: Mutex<(EncryptionMode, PeerList)>,
 }
 
@@ -60,6 +61,10 @@ impl host::NetworkDriver for MockNetwork {
     }
     async fn set_known_hosts(&self, hosts: Vec<Ipv4Addr>) -> Result<(), NetworkError> {
         *self.known_hosts.lock().unwrap() = hosts;
+        Ok(())
+    }
+    async fn guard_joined_network(&self, network: host_network::Block) -> Result<(), NetworkError> {
+        *self.guarded.lock().unwrap() = Some(network.to_string());
         Ok(())
     }
     async fn set_overlay(&self, _: host_network::Overlay) -> Result<(), NetworkError> {
@@ -424,6 +429,11 @@ impl Machine {
     /// The addresses that the firewall accepts.
     pub(crate) fn known_hosts(&self) -> Vec<Ipv4Addr> {
         self.network.known_hosts.lock().unwrap().clone()
+    }
+
+    /// The job network that is unreachable until the overlay starts.
+    pub(crate) fn guarded_network(&self) -> Option<String> {
+        self.network.guarded.lock().unwrap().clone()
     }
 
     pub(crate) fn wireguard_peers(&self) -> PeerList {

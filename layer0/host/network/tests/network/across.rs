@@ -306,15 +306,36 @@ fn isolated_apps_reach_their_jobs_on_other_hosts() {
     });
 }
 
+/// The source address of the route to an address. Connecting a UDP socket sends nothing.
+fn source(to: [u8; 4]) -> Option<std::net::IpAddr> {
+    let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
+    socket.connect((Ipv4Addr::from(to), 9)).ok()?;
+    Some(socket.local_addr().unwrap().ip())
+}
+
+#[test]
+fn a_joining_host_has_no_route_to_jobs_until_its_overlay_starts() {
+    in_a_world(async |world| {
+        let (remote_job, external) = ([10, 77, 9, 2], overlay(OverlayBackend::None, PEER));
+        ip(&format!("route add default via {STRANGER}"));
+        let network = Network::open(world.config()).await.unwrap();
+        assert_eq!(source(remote_job), Some(HOST.into()));
+        network.guard_joined_network(external.network).await.unwrap();
+        assert_eq!(source(remote_job), None);
+
+        drop(network);
+        ip("route flush type unreachable");
+        let network = Network::open(world.config()).await.unwrap();
+        assert_eq!(source(remote_job), None, "after a reboot");
+
+        network.set_overlay(external).await.unwrap();
+        assert_eq!(source(remote_job), Some(HOST.into()), "the gateway connects the hosts");
+    });
+}
+
 #[test]
 fn packets_for_jobs_never_take_the_default_route() {
     in_a_world(async |world| {
-        // Connecting a UDP socket only looks up the route.
-        let source = |to: [u8; 4]| {
-            let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).unwrap();
-            socket.connect((Ipv4Addr::from(to), 9)).ok()?;
-            Some(socket.local_addr().unwrap().ip())
-        };
         let remote_job = [10, 77, 9, 2];
         ip(&format!("route add default via {STRANGER}"));
         let network = world.network().await;
