@@ -98,6 +98,18 @@ need_rust() {
   fi
 }
 
+# Runs cargo as for a release, whose programs contain no path of this machine. The date is constant, because a new one would
+# compile the C libraries and their dependents again. Usage: release_cargo CARGO_COMMAND [ARGUMENT]…
+release_cargo() {
+  local from flags='' cflags=${CFLAGS:-}
+  for from in "$PWD" "$CARGO_TARGET_DIR" "${CARGO_HOME:-$HOME/.cargo}"; do
+    flags+=", \"--remap-path-prefix=$from=/build\""
+    cflags+=" -ffile-prefix-map=$from=/build"
+  done
+  CFLAGS=$cflags SOURCE_DATE_EPOCH=0 RUSTC_WRAPPER=$PWD/script/release-rustc \
+    cargo "$1" --locked --release --config "target.$native_target.rustflags=[${flags#, }]" "${@:2}"
+}
+
 # Installs the Debian packages that are missing, and only those.
 packages() {
   local missing=() name
