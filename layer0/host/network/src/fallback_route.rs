@@ -51,10 +51,11 @@ pub(crate) async fn set(state: &NetworkState) -> Result<(), LinkError> {
 }
 
 fn guarded_network(state: &NetworkState) -> Option<Block> {
-    match &state.overlay {
-        Some(overlay) => overlay.device().map(|_| overlay.network),
-        None => state.joined_network,
-    }
+    let Some(overlay) = &state.overlay else { return state.joined_network };
+    // A single host gets its tunnel only when its overlay sees the second host, whose jobs may start earlier.
+    let has_new_member = state.known_hosts.iter().any(|host| !overlay.hosts.contains(host));
+    let awaits_second_host = overlay.hosts.len() == 1 && has_new_member;
+    (overlay.device().is_some() || awaits_second_host).then_some(overlay.network)
 }
 
 fn destination(route: &RouteMessage) -> Option<Block> {

@@ -216,7 +216,8 @@ impl Network {
         }
         state.known_hosts = hosts.into_iter().collect();
         let rules = ruleset::known_hosts(&self.config, &self.known_hosts(&state));
-        self.save_and_apply(&state, Some(&rules)).await
+        self.save_and_apply(&state, Some(&rules)).await?;
+        Ok(fallback_route::set(&state).await?)
     }
 
     /// Sets the floating IP that this host may hold, and its open ports. A different one is removed first.

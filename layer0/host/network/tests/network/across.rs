@@ -334,6 +334,24 @@ fn a_joining_host_has_no_route_to_jobs_until_its_overlay_starts() {
 }
 
 #[test]
+fn a_single_host_has_no_route_to_jobs_while_a_second_one_joins() {
+    in_a_world(async |world| {
+        let (remote_job, alone) = ([10, 77, 9, 2], overlay(OverlayBackend::None, HOST));
+        ip(&format!("route add default via {STRANGER}"));
+        let network = Network::open(world.config()).await.unwrap();
+        network.set_overlay(alone.clone()).await.unwrap();
+        network.set_known_hosts([PEER]).await.unwrap();
+        assert_eq!(source(remote_job), None);
+        network.set_known_hosts([]).await.unwrap();
+        assert_eq!(source(remote_job), Some(HOST.into()), "the new host was removed");
+
+        network.set_known_hosts([PEER]).await.unwrap();
+        network.set_overlay(Overlay { hosts: [HOST, PEER].into(), ..alone }).await.unwrap();
+        assert_eq!(source(remote_job), Some(HOST.into()), "the gateway connects the hosts");
+    });
+}
+
+#[test]
 fn packets_for_jobs_never_take_the_default_route() {
     in_a_world(async |world| {
         let remote_job = [10, 77, 9, 2];
