@@ -67,7 +67,9 @@ cross_cargo() (
     windows_*)
       linker=x86_64-w64-mingw32-gcc
       flags+=('-Clink-arg=-Wl,--no-insert-timestamp') ;;
-    linux_*) linker=aarch64-linux-gnu-gcc ;;
+    linux_*)
+      linker=aarch64-linux-gnu-gcc
+      [[ $* != *'--profile release'* ]] || export RUSTC_WRAPPER=$PWD/script/release-rustc ;;
     darwin_*)
       linker=rust-lld
       flags+=(-Clink-arg=-dead_strip_dylibs)
