@@ -5,6 +5,7 @@ mod component;
 mod discoverd;
 #[cfg(test)]
 mod limits;
+mod time_slice;
 
 use anyhow::bail;
 use clap::Parser as _;
@@ -20,7 +21,7 @@ fn main() -> anyhow::Result<()> {
     // Both settings must precede the first thread.
     if !command.is_latency_critical() {
         kit_allocator::limit_arenas();
-    } else if let Err(error) = kit_time_slice::shorten(kit_time_slice::CURRENT_THREAD) {
+    } else if let Err(error) = time_slice::shorten() {
         tracing::info!(%error, "cannot get a shorter time slice from the scheduler");
     }
     run(command)

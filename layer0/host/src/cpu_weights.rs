@@ -1,4 +1,4 @@
-//! Gives quiet apps a higher CPU weight and a short time slice, and restores both when they become busy (see [`CpuUse`]).
+//! Raises the CPU weight of quiet apps, and restores it when they become busy (see [`CpuUse`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,11 +53,6 @@ fn adjust<'a>(
         // An unknown job may have been boosted by the previous daemon. The write fails if the job has just exited.
         if known.is_none_or(|(_, written)| *written != shares) {
             cgroup.set_cpu_shares(shares).ok()?;
-            let is_quiet = shares > configured;
-            let set_slice =
-                if is_quiet { kit_time_slice::shorten } else { kit_time_slice::restore };
-            // A thread may have exited, or chosen another scheduling policy.
-            cgroup.threads().into_iter().for_each(|thread| drop(set_slice(thread)));
         }
         Some((job.id.clone(), (usage, shares)))
     };

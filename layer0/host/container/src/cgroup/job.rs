@@ -149,12 +149,6 @@ impl JobCgroup {
         fs::read_to_string(self.memory_files()?.0.join("memory.stat")).ok()
     }
 
-    /// The IDs of the threads in the cgroup, without those in cgroups that the job created below it.
-    pub fn threads(&self) -> Vec<i32> {
-        let file = if self.trees.unified.is_some() { "cgroup.threads" } else { "tasks" };
-        self.dirs().last().map(|dir| sweep::read_ids(&dir.join(file))).unwrap_or_default()
-    }
-
     /// CPU time used so far.
     pub fn cpu_time(&self) -> Option<Duration> {
         if let Some(unified) = &self.trees.unified {

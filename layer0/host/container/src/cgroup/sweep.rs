@@ -74,12 +74,7 @@ pub(super) fn kill_members(trees: &Cgroups, path: &Path) -> io::Result<()> {
 
 /// The processes of a cgroup, without those of cgroups below it.
 pub(super) fn members(dir: &Path) -> Vec<i32> {
-    read_ids(&dir.join("cgroup.procs"))
-}
-
-/// Reads a list of processes or threads. Those outside of this PID namespace are listed as 0.
-pub(super) fn read_ids(file: &Path) -> Vec<i32> {
-    let text = fs::read_to_string(file).unwrap_or_default();
+    let text = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();
     text.lines().filter_map(|line| line.parse().ok()).filter(|pid| *pid > 0).collect()
 }
 
