@@ -5,7 +5,8 @@ pub(crate) mod detached;
 mod image;
 mod job;
 
-use std::io::Write as _;
+use std::convert::Infallible;
+use std::io::{self, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -14,8 +15,8 @@ use bytes::Bytes;
 use clap::Args;
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
 use host_api::{
-    AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, Job, Offsets, VolumeBinding,
-    VolumeInfo,
+    AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, Job, Offsets, SentInput,
+    VolumeBinding, VolumeInfo,
 };
 use kit_ids::JobId;
 use tokio::io::AsyncReadExt as _;
@@ -138,7 +139,7 @@ pub(crate) async fn log(args: LogArgs, hosts: &Hosts) -> anyhow::Result<ExitCode
     while let Some(frame) = reader.next_frame().await? {
         match frame {
             ServerFrame::Data(stream, bytes) if args.lines == 0 => {
-                print(stream, &bytes, args.split_stderr)
+                print(stream, &bytes, args.split_stderr)?;
             }
             ServerFrame::Data(stream, bytes) => {
                 kept.push_back((stream, bytes));
@@ -151,7 +152,7 @@ pub(crate) async fn log(args: LogArgs, hosts: &Hosts) -> anyhow::Result<ExitCode
         }
     }
     for (stream, bytes) in kept {
-        print(stream, &bytes, args.split_stderr);
+        print(stream, &bytes, args.split_stderr)?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -168,10 +169,15 @@ impl Session {
     /// Forwards input and output until the job exits; returns its exit status.
     async fn follow(self, attached: Attachment) -> anyhow::Result<u32> {
         let mut offsets = Offsets::default();
-        let mut inputs = inputs()?;
+        let (mut inputs, mut sent) = (inputs()?, SentInput::default());
         let (mut reader, mut writer) = attached.split();
         loop {
-            let ended = self.pass(&mut reader, &mut writer, &mut inputs, &mut offsets).await;
+            let ended = tokio::select! {
+                ended = print_output(&mut reader, &mut offsets) => ended,
+                // The reader reports a failed connection.
+                Ok(never) = send_input(&mut inputs, &mut sent, &mut writer) => match never {},
+            };
+            offsets.stdin = sent.bytes;
             let broken = match ended {
                 Ok(Some(status)) => return Ok(status),
                 Ok(None) => anyhow!("the connection to the host was closed"),
@@ -187,33 +193,6 @@ impl Session {
             }
             (reader, writer) =
                 self.reattach(offsets).await.with_context(|| format!("{broken:#}"))?.split();
-        }
-    }
-
-    async fn pass(
-        &self,
-        reader: &mut FrameReader,
-        writer: &mut FrameWriter,
-        inputs: &mut mpsc::Receiver<ClientFrame>,
-        offsets: &mut Offsets,
-    ) -> anyhow::Result<Option<u32>> {
-        let mut takes_input = true;
-        loop {
-            tokio::select! {
-                frame = reader.next_frame() => match frame? {
-                    Some(ServerFrame::Data(stream, bytes)) => {
-                        count(offsets, stream, bytes.len());
-                        print(stream, &bytes, true);
-                    }
-                    Some(ServerFrame::Exit(status)) => return Ok(Some(status)),
-                    Some(ServerFrame::Error(error)) => return Err(Ended(error).into()),
-                    None => return Ok(None),
-                },
-                input = inputs.recv(), if takes_input => match input {
-                    Some(frame) => writer.send(&frame).await?,
-                    None => takes_input = false,
-                },
-            }
         }
     }
 
@@ -239,7 +218,37 @@ impl Session {
     }
 }
 
-/// The host's reason why a job has no exit status.
+/// Returns the job's exit status, or `None` if the connection was closed first.
+async fn print_output(
+    reader: &mut FrameReader,
+    offsets: &mut Offsets,
+) -> anyhow::Result<Option<u32>> {
+    while let Some(frame) = reader.next_frame().await? {
+        match frame {
+            ServerFrame::Data(stream, bytes) => {
+                count(offsets, stream, bytes.len());
+                print(stream, &bytes, true)?;
+            }
+            ServerFrame::Exit(status) => return Ok(Some(status)),
+            ServerFrame::Error(error) => return Err(Ended(error).into()),
+        }
+    }
+    Ok(None)
+}
+
+async fn send_input(
+    inputs: &mut mpsc::Receiver<ClientFrame>,
+    sent: &mut SentInput,
+    writer: &mut FrameWriter,
+) -> io::Result<Infallible> {
+    sent.resume(writer).await?;
+    while let Some(frame) = inputs.recv().await {
+        sent.send(writer, &frame).await?;
+    }
+    std::future::pending().await
+}
+
+/// A failure that attaching again would not repair.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Ended(String);
@@ -261,13 +270,15 @@ fn count(offsets: &mut Offsets, stream: Stream, bytes: usize) {
     *offset += bytes as u64;
 }
 
-fn print(stream: Stream, bytes: &[u8], split: bool) {
-    // The reader may have closed the pipe.
-    let _ = if split && stream != Stream::Stdout {
-        std::io::stderr().write_all(bytes)
+fn print(stream: Stream, bytes: &[u8], split: bool) -> Result<(), Ended> {
+    let written = if split && stream != Stream::Stdout {
+        io::stderr().write_all(bytes)
     } else {
-        std::io::stdout().write_all(bytes).and_then(|()| std::io::stdout().flush())
+        io::stdout().write_all(bytes).and_then(|()| io::stdout().flush())
     };
+    // The reader may have closed the pipe.
+    let error = written.err().filter(|error| error.kind() != io::ErrorKind::BrokenPipe);
+    error.map_or(Ok(()), |error| Err(Ended(format!("cannot write the job's output: {error}"))))
 }
 
 /// Standard input, the terminal's size and signals as frames.

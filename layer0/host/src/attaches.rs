@@ -65,6 +65,10 @@ impl Attaches {
         free.then(|| ExclusiveAttach { attaches: self.clone(), job: job.clone() })
     }
 
+    pub(crate) fn has_exclusive(&self, job: &JobId) -> bool {
+        self.lock().exclusive.contains(job)
+    }
+
     fn lock(&self) -> parking_lot::MutexGuard<'_, Inner> {
         self.inner.lock()
     }

@@ -43,16 +43,44 @@ fn a_slow_reader_blocks_the_program_and_loses_no_output() {
     let mut client = job.launch_and_connect();
     client.send(Order::OpenOutput { stdout: Some(0), stderr: Some(0), init: Some(0) }).unwrap();
     client.send(Order::Resume).unwrap();
-    let mut control = job.connect();
-    let mut last = (0, 0);
-    eventually("the program is blocked", || {
-        let end = stdout_end(&mut control);
-        last = if end == last.0 { (end, last.1 + 1) } else { (end, 0) };
-        end > 0 && last.1 == 20
-    });
-    assert!(last.0 < 20 * MIB as u64, "the program was not blocked");
+    assert!(until_blocked(&mut job.connect()) < 20 * MIB as u64, "the program was not blocked");
     let outcome = collect(client);
     assert!(outcome.stdout == lines(20 * MIB), "{} bytes", outcome.stdout.len());
+}
+
+#[test]
+fn output_in_the_pipe_is_kept_if_the_program_exits_while_a_reader_lags() {
+    // The size identifies the process.
+    let size = (20 * MIB + std::process::id() as usize).to_string();
+    let mut job = Job::new(&["pour", &size])
+        .with(|spec| (spec.resume_at_once, spec.spool_bytes) = (false, Bytes::mib(1)));
+    let mut client = job.launch_and_connect();
+    client.send(Order::OpenOutput { stdout: Some(0), stderr: Some(0), init: Some(0) }).unwrap();
+    client.send(Order::Resume).unwrap();
+    let mut control = job.connect();
+    let spooled = until_blocked(&mut control);
+    let mut sleeping = std::process::Command::new("pgrep");
+    sleeping.args(["--runstates", "S", "--full", &format!("pour {size}$")]);
+    eventually("the pipe is full", || sleeping.output().unwrap().status.success());
+    control.send(Order::Signal { signal: 9 }).unwrap();
+    until(
+        &mut control,
+        |frame| matches!(frame, SupervisorFrame::Notice(Notice::State(report)) if report.state.has_ended()),
+    );
+    let output = collect(client).stdout;
+    assert!(output.len() as u64 > spooled, "the pipe was not read");
+    assert!(output == lines(output.len()));
+}
+
+/// Waits until the supervisor reads no more output, and returns how much it has read.
+fn until_blocked(control: &mut Client) -> u64 {
+    let mut last = (0, 0);
+    eventually("the program is blocked", || {
+        let end = stdout_end(control);
+        last = if end == last.0 { (end, last.1 + 1) } else { (end, 0) };
+        end > MIB as u64 / 2 && last.1 >= 20
+    });
+    last.0
 }
 
 fn stdout_end(control: &mut Client) -> u64 {

@@ -118,6 +118,7 @@ impl Job {
             instance_meta: Default::default(),
             spool_bytes: Bytes::mib(8),
             limit_log_rate: false,
+            waits_for_readers: false,
             layer_method: LayerMethod::Auto,
         };
         Self { spec, dir, child: None }

@@ -1,11 +1,15 @@
 //! The request that opens an attach connection. The frames on it are in [`crate::frame`].
 
+use std::io;
 use std::ops::BitOr;
 
+use bytes::Bytes;
 use kit_http::null_as_default;
 use kit_ids::JobId;
 use serde::{Deserialize, Serialize};
 
+use crate::FrameWriter;
+use crate::frame::ClientFrame;
 use crate::omit::empty;
 
 pub const UPGRADE_PROTOCOL: &str = "flynn-attach/0";
@@ -45,6 +49,36 @@ pub struct Offsets {
     pub stderr: u64,
     /// Of the init log.
     pub init: u64,
+    /// How many bytes of standard input it has sent. A job that has not received all of them is killed.
+    #[serde(skip_serializing_if = "empty")]
+    pub stdin: u64,
+}
+
+/// The standard input that a client has sent, on all its connections to a job.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SentInput {
+    /// The value for [`Offsets::stdin`].
+    pub bytes: u64,
+    has_ended: bool,
+}
+
+impl SentInput {
+    /// Counts a frame and sends it. It is never sent again: the host finds out whether it has arrived.
+    pub async fn send(&mut self, writer: &mut FrameWriter, frame: &ClientFrame) -> io::Result<()> {
+        if let ClientFrame::Stdin(bytes) = frame {
+            self.bytes += bytes.len() as u64;
+            self.has_ended |= bytes.is_empty();
+        }
+        writer.send(frame).await
+    }
+
+    /// Repeats the end of the input on a new connection, because it may have been lost with the previous one.
+    pub async fn resume(&self, writer: &mut FrameWriter) -> io::Result<()> {
+        if self.has_ended {
+            writer.send(&ClientFrame::Stdin(Bytes::new())).await?;
+        }
+        Ok(())
+    }
 }
 
 /// Which streams to attach, as a set of bits.

@@ -48,7 +48,7 @@ mod volume_set;
 mod volume_warnings;
 
 pub use active::{ActiveJob, Event, EventKind, JobStatus, UnknownStatus};
-pub use attach::{AttachFlags, AttachReq, Offsets, UPGRADE_PROTOCOL};
+pub use attach::{AttachFlags, AttachReq, Offsets, SentInput, UPGRADE_PROTOCOL};
 pub use attachment::{AttachError, Attachment, FrameReader, FrameWriter};
 pub use callers::AllowedCallers;
 pub use client::{HostClient, JobEvents, PORT};

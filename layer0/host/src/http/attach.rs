@@ -16,6 +16,7 @@ use kit_http::{Upgraded, Upgrading, accept_upgrade};
 use kit_ids::JobId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
+use super::piped_input::Pipe;
 use crate::attaches::PendingAttach;
 use crate::host::{Host, is_direct};
 use crate::jobs::{Phase, Record};
@@ -26,6 +27,8 @@ const MAX_BODY: usize = 64 * 1024;
 const CLEAN_UP_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long a client may take to read one frame before it counts as gone.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
+pub(super) const LOSS_CAUSES: &str =
+    "the host's disk was full, its daemon restarted, or the output was not read in time";
 
 pub(super) async fn attach(State(host): State<Arc<Host>>, mut request: Request) -> Response {
     let body = std::mem::take(request.body_mut());
@@ -88,11 +91,22 @@ impl Attach {
                 record.active.error.clone().unwrap_or_else(|| "unknown failure".to_owned());
             return output.refuse(&reason).await;
         }
-        if is_direct(&record.active.job) {
+        match self.open_pipe(&record.active.job).await {
+            Ok(pipe) => input.pipe = pipe,
+            Err(reason) => {
+                output.attached().await?;
+                return output.frame(&ServerFrame::Error(reason.to_owned())).await;
+            }
+        }
+        let served = if is_direct(&record.active.job) {
             self.direct(&record, pending, input, output).await
         } else {
             self.logged(&record, pending, input, output).await
+        };
+        if input.closed || served.is_err() {
+            self.abandon_pipe(input.pipe, input.closed).await;
         }
+        served
     }
 
     /// Waits until the job exists and has a supervisor. The program of a job that is added
@@ -144,7 +158,12 @@ impl Attach {
     }
 
     /// Waits for the job's clean-up and sends how it ended; false when the job is unknown by now.
-    pub(super) async fn send_end(&self, output: &mut Output) -> std::io::Result<bool> {
+    /// Clients take exit status 0 as proof of a whole dump, so incomplete output ends with an error.
+    pub(super) async fn send_end(
+        &self,
+        is_complete: bool,
+        output: &mut Output,
+    ) -> std::io::Result<bool> {
         let Some(mut phase) = self.host.jobs.phase(&self.job).await else { return Ok(false) };
         drop(phase.wait_for(|phase| *phase >= Phase::Ended).await);
         let cleaned = phase.wait_for(|phase| *phase >= Phase::Cleaned);
@@ -159,15 +178,32 @@ impl Attach {
             output.frame(&ServerFrame::Error(reason)).await?;
             return Ok(true);
         };
-        // Clients print the init stream as errors; one that wants neither gets no reason.
-        let has_place = self.wants(Stream::Stderr) || self.wants(Stream::Init);
-        if let Some(reason) = active.error.filter(|_| has_place) {
-            let newline = if active.job.config.tty { "\r\n" } else { "\n" };
-            let line = bytes::Bytes::from(reason + newline);
-            output.frame(&ServerFrame::Data(Stream::Init, line)).await?;
+        if let Some(reason) = active.error {
+            self.send_notice(&reason, active.job.config.tty, output).await?;
         }
-        output.frame(&ServerFrame::Exit(status.cast_unsigned())).await?;
+        let last = match status {
+            0 if !is_complete => ServerFrame::Error(format!(
+                "the job exited with status 0, but its output is incomplete: {LOSS_CAUSES}. \
+                 Do not use that output, and run the command again if that is safe"
+            )),
+            _ => ServerFrame::Exit(status.cast_unsigned()),
+        };
+        output.frame(&last).await?;
         Ok(true)
+    }
+
+    /// Clients print the init stream as errors; one that wants neither gets nothing.
+    pub(super) async fn send_notice(
+        &self,
+        text: &str,
+        tty: bool,
+        output: &mut Output,
+    ) -> std::io::Result<()> {
+        if !self.wants(Stream::Stderr) && !self.wants(Stream::Init) {
+            return Ok(());
+        }
+        let newline = if tty { "\r\n" } else { "\n" };
+        output.frame(&ServerFrame::Data(Stream::Init, format!("{text}{newline}").into())).await
     }
 
     /// The ends of stdout and stderr, as far as they were asked for.
@@ -184,7 +220,10 @@ impl Attach {
 /// The two directions of a client's connection.
 pub(super) fn split(connection: Upgraded) -> (Input, Output) {
     let (reader, writer) = tokio::io::split(connection);
-    (Input { reader, buffer: BytesMut::new(), closed: false }, Output { writer })
+    (
+        Input { reader, buffer: BytesMut::new(), closed: false, pipe: Pipe::Closed },
+        Output { writer },
+    )
 }
 
 /// The frames that the client sends.
@@ -192,6 +231,7 @@ pub(super) struct Input {
     reader: ReadHalf<Upgraded>,
     buffer: BytesMut,
     closed: bool,
+    pipe: Pipe,
 }
 
 impl Input {
@@ -199,7 +239,10 @@ impl Input {
     pub(super) async fn next_frame(&mut self) -> Option<ClientFrame> {
         loop {
             match ClientFrame::decode(&mut self.buffer) {
-                Ok(Some(frame)) => return Some(frame),
+                Ok(Some(frame)) => {
+                    self.pipe = self.pipe.after(&frame);
+                    return Some(frame);
+                }
                 Ok(None) => {}
                 Err(
                     FrameError::UnknownType(_)
@@ -222,6 +265,11 @@ impl Input {
     /// Whether the client closed the connection, as opposed to having sent an invalid frame.
     pub(super) fn is_closed(&self) -> bool {
         self.closed
+    }
+
+    /// Whether the client disconnected in the middle of the job's standard input.
+    pub(super) fn is_truncated(&self) -> bool {
+        self.closed && self.pipe == Pipe::Partial
     }
 
     /// Waits for `wait`; false when the client disconnects first. Frames that it sends meanwhile

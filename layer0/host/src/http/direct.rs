@@ -4,19 +4,17 @@
 
 use std::io;
 
-use bytes::Bytes;
 use host_api::AttachFlags;
-use host_api::frame::{ClientFrame, ServerFrame, Stream};
-use host_container::protocol::{
-    ClientFrame as SupervisorInput, Notice, Order, Stream as SupervisorStream, SupervisorFrame,
-};
+use host_api::frame::ClientFrame;
+use host_container::protocol::{ClientFrame as SupervisorInput, Order};
 
 use super::attach::{Attach, Input, Output};
+use super::direct_output::DirectOutput;
 use super::logged::pass_stdin;
 use crate::attaches::PendingAttach;
 use crate::jobs::Record;
 use crate::runner;
-use crate::supervisor::{FrameReader, FrameWriter, Supervisor, order};
+use crate::supervisor::{FrameWriter, Supervisor, order};
 
 impl Attach {
     pub(super) async fn direct(
@@ -32,10 +30,11 @@ impl Attach {
         let config = &record.active.job.config;
         let supervisor = match Supervisor::connect(&self.host.job_dir(&self.job)) {
             Ok(supervisor) if !record.active.status.has_ended() => supervisor,
-            Ok(_) | Err(_) => return self.ended(config.tty, output).await,
+            Ok(_) | Err(_) => return self.ended(record, output).await,
         };
         let Supervisor { reader, mut writer } = supervisor;
-        let [stdout, stderr, init] = self.offsets();
+        let mut sender = DirectOutput::new(self, record);
+        let [stdout, stderr, init] = sender.offsets();
         writer.order(Order::OpenOutput { stdout, stderr, init }).await?;
         if config.tty && self.wanted.height > 0 {
             self.resize(self.wanted.height, self.wanted.width).await;
@@ -43,23 +42,14 @@ impl Attach {
         output.attached().await?;
         drop(pending);
         let takes_stdin = config.stdin && self.wanted.flags.has(AttachFlags::STDIN);
-        let alive = self.both_ways(config.tty, (reader, writer, takes_stdin), input, output).await;
+        let alive = self
+            .both_ways(config.tty, (writer, takes_stdin), input, sender.follow(reader, output))
+            .await;
         if config.tty && alive.is_err() {
             self.hang_up();
         }
         alive?;
-        self.send_end(output).await.map(drop)
-    }
-
-    /// The offsets at which the requested streams begin.
-    fn offsets(&self) -> [Option<u64>; 3] {
-        let had = self.wanted.offsets.unwrap_or_default();
-        let from = |stream, offset| self.wants(stream).then_some(offset);
-        [
-            from(Stream::Stdout, had.stdout),
-            from(Stream::Stderr, had.stderr),
-            from(Stream::Init, had.init),
-        ]
+        self.send_end(sender.is_complete(), output).await.map(drop)
     }
 
     /// Copies output to the client and input to the job until the job ends or the client of a
@@ -67,9 +57,9 @@ impl Attach {
     async fn both_ways(
         &self,
         tty: bool,
-        (mut reader, mut writer, takes_stdin): (FrameReader, FrameWriter, bool),
+        (mut writer, takes_stdin): (FrameWriter, bool),
         input: &mut Input,
-        output: &mut Output,
+        outputs: impl Future<Output = io::Result<()>>,
     ) -> io::Result<()> {
         let inputs = async {
             self.pass_inputs(&mut writer, takes_stdin, input).await;
@@ -78,26 +68,9 @@ impl Attach {
             }
         };
         tokio::select! {
-            outputs = self.outputs(&mut reader, output) => outputs,
+            outputs = outputs => outputs,
             () = inputs => Err(io::ErrorKind::ConnectionAborted.into()),
         }
-    }
-
-    async fn outputs(&self, reader: &mut FrameReader, output: &mut Output) -> io::Result<()> {
-        let mut offsets = self.offsets();
-        while let Some(frame) = reader.next_frame().await? {
-            match frame {
-                SupervisorFrame::Output { stream, offset, bytes } => {
-                    offsets[usize::from(stream.number()) - 1] = Some(offset + bytes.len() as u64);
-                    let stream = runner::wire_stream(stream);
-                    output.frame(&ServerFrame::Data(stream, Bytes::from(bytes))).await?;
-                }
-                SupervisorFrame::Notice(Notice::State(report)) if report.state.has_ended() => break,
-                SupervisorFrame::Notice(_) => {}
-            }
-        }
-        // A supervisor whose job exited before the output was requested reports the exit first.
-        self.send_spools(offsets, output).await
     }
 
     async fn pass_inputs(&self, writer: &mut FrameWriter, takes_stdin: bool, input: &mut Input) {
@@ -115,7 +88,7 @@ impl Attach {
                 break;
             }
         }
-        if takes_stdin {
+        if takes_stdin && !input.is_truncated() {
             // The job may have ended.
             drop(writer.send(&SupervisorInput::StdinEnd).await);
         }
@@ -139,45 +112,18 @@ impl Attach {
 
     /// Serves a job that has ended: a client that reconnects gets the output it missed and the exit
     /// status.
-    async fn ended(&self, tty: bool, output: &mut Output) -> io::Result<()> {
-        if tty || (self.wanted.offsets.is_none() && self.wanted.flags.has(AttachFlags::STDIN)) {
+    async fn ended(&self, record: &Record, output: &mut Output) -> io::Result<()> {
+        if record.active.job.config.tty
+            || (self.wanted.offsets.is_none() && self.wanted.flags.has(AttachFlags::STDIN))
+        {
             return output.refuse("host: job not running").await;
         }
         output.attached().await?;
         if self.wanted.offsets.is_none() {
             return self.end_of_streams(output).await;
         }
-        self.send_spools(self.offsets(), output).await?;
-        self.send_end(output).await.map(drop)
-    }
-
-    async fn send_spools(&self, offsets: [Option<u64>; 3], output: &mut Output) -> io::Result<()> {
-        for (stream, offset) in SupervisorStream::ALL.into_iter().zip(offsets) {
-            if let Some(offset) = offset {
-                self.read_leftovers(stream, offset, output).await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn read_leftovers(
-        &self,
-        stream: SupervisorStream,
-        mut offset: u64,
-        output: &mut Output,
-    ) -> io::Result<()> {
-        let Ok(spool) = host_container::Spool::open(&self.host.job_dir(&self.job), stream) else {
-            return Ok(());
-        };
-        let mut chunk = vec![0; 64 * 1024];
-        loop {
-            let found = spool.read(offset, &mut chunk)?;
-            if found.count == 0 {
-                return Ok(());
-            }
-            let bytes = Bytes::copy_from_slice(&chunk[..found.count]);
-            output.frame(&ServerFrame::Data(runner::wire_stream(stream), bytes)).await?;
-            offset = found.offset + found.count as u64;
-        }
+        let mut sender = DirectOutput::new(self, record);
+        sender.send_rest(None, output).await?;
+        self.send_end(sender.is_complete(), output).await.map(drop)
     }
 }

@@ -62,7 +62,7 @@ pub(super) async fn exec(
         drop(reply.send(Ok(())));
         // Arguments may be secrets.
         tracing::info!(%job, program = wanted.args.first(), "running a command in a job");
-        let mut session = Session { host: &host, job: &job, exec };
+        let mut session = Session { host: &host, job: &job, exec, stdin: None };
         let served = async { session.serve(upgrading.connection().await?, streams, &wanted).await };
         let served = served.await;
         let exec = session.exec;
@@ -108,6 +108,8 @@ struct Session<'a> {
     host: &'a Host,
     job: &'a JobId,
     exec: Exec,
+    /// It stays open until the command is killed, so that a disconnect does not look like the end of the input.
+    stdin: Option<Sender>,
 }
 
 impl Session<'_> {
@@ -122,6 +124,7 @@ impl Session<'_> {
         let output = Mutex::new(output);
         let Streams { stdout, stderr, stdin } = Streams::open(streams, wanted.tty)?;
         resize(&stdin, wanted.height, wanted.width);
+        self.stdin = Some(stdin);
         let (signal_sender, signals) = mpsc::channel(QUEUED_SIGNALS);
         let (exit_sender, exited) = watch::channel(false);
         let outputs = async {
@@ -142,7 +145,7 @@ impl Session<'_> {
         };
         let status = tokio::select! {
             both = async { tokio::try_join!(outputs, keep_alive(&output, stop)) } => both?.0,
-            () = pass_input(&mut input, stdin, wanted.tty, signal_sender) => {
+            () = pass_input(&mut input, &mut self.stdin, wanted.tty, signal_sender) => {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
         };
@@ -242,12 +245,16 @@ async fn keep_alive(output: &Mutex<Output>, mut stop: oneshot::Receiver<()>) -> 
 }
 
 /// Returns when the client has left. Input that the command does not accept is discarded.
-async fn pass_input(input: &mut Input, stdin: Sender, tty: bool, signals: mpsc::Sender<i32>) {
-    let mut stdin = Some(stdin);
+async fn pass_input(
+    input: &mut Input,
+    stdin: &mut Option<Sender>,
+    tty: bool,
+    signals: mpsc::Sender<i32>,
+) {
     while let Some(frame) = input.next_frame().await {
-        match (frame, &mut stdin) {
+        match (frame, &mut *stdin) {
             (ClientFrame::Signal(number), _) => drop(signals.send(number.cast_signed()).await),
-            (ClientFrame::Stdin(bytes), Some(_)) if bytes.is_empty() && !tty => stdin = None,
+            (ClientFrame::Stdin(bytes), Some(_)) if bytes.is_empty() && !tty => *stdin = None,
             (ClientFrame::Stdin(bytes), Some(pipe)) => {
                 drop(pipe.write_all(if bytes.is_empty() { TERMINAL_EOF } else { &bytes }).await);
             }

@@ -53,7 +53,7 @@ impl Attach {
         }
         // A client that reconnects gets the job's end, too.
         let has_end = (was_live || had.is_some()) && flags.has(AttachFlags::STREAM);
-        if has_end && self.send_end(output).await? {
+        if has_end && self.send_end(true, output).await? {
             return Ok(());
         }
         self.end_of_streams(output).await
@@ -118,7 +118,7 @@ impl Attach {
                 break;
             }
         }
-        if let Some(writer) = &mut stdin {
+        if let Some(writer) = stdin.as_mut().filter(|_| !input.is_truncated()) {
             // The job may have ended.
             drop(writer.send(&SupervisorInput::StdinEnd).await);
         }

@@ -112,9 +112,12 @@ async fn remove_dir(host: &Arc<Host>, job: &Job) {
 
 /// Leaves clients the time to reconnect and read the rest of the output.
 pub(super) fn remove_dir_later(host: &Arc<Host>, job: &JobId) {
-    let dir = host.job_dir(job);
+    let (dir, attaches, job) = (host.job_dir(job), host.attaches.clone(), job.clone());
     host.tasks.spawn_until_stop("remove job directory", async move {
         tokio::time::sleep(REATTACH_TIME).await;
+        while attaches.has_exclusive(&job) {
+            tokio::time::sleep(REATTACH_TIME).await;
+        }
         remove(&dir).await;
     });
 }

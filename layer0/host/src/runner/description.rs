@@ -279,6 +279,7 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         discoverd: made.discoverd,
         spool_bytes: DEFAULT_SPOOL_BYTES,
         limit_log_rate: partition != Partition::System && !crate::host::is_direct(job),
+        waits_for_readers: crate::host::is_direct(job),
         layer_method: LayerMethod::Auto,
     })
 }

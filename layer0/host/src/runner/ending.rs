@@ -128,6 +128,7 @@ mod tests {
             memory_peak: None,
             error: None,
             exit_message_offset: None,
+            stdout_bytes: None,
             started_at_unix_ns: Some(1),
             ended_at_unix_ns: 2,
         }

@@ -383,7 +383,7 @@ async fn pump_of(host: &Arc<Host>, job: &JobId, log: LogStart) -> Option<Pump> {
 }
 
 /// The record of the job's end, if there is one.
-pub(super) fn read_exit(job_dir: &Path) -> Option<ExitRecord> {
+pub(crate) fn read_exit(job_dir: &Path) -> Option<ExitRecord> {
     host_container::client::read_exit(job_dir).unwrap_or_else(|error| {
         tracing::warn!(dir = %job_dir.display(), %error, "cannot read a job's exit record");
         None

@@ -34,7 +34,7 @@ use crate::supervisor::Supervisor;
 pub(crate) use adopt::adopt_all;
 use cleanup::CleanUpError;
 use follow::End;
-pub(crate) use follow::wire_stream;
+pub(crate) use follow::{read_exit, wire_stream};
 pub(crate) use memory::{cgroup_of, protected_cache};
 pub(crate) use pause::HostJobs;
 pub(crate) use prepare::{describe_running, parse_partition, watched};
@@ -173,7 +173,7 @@ async fn run_new(host: &Arc<Host>, job: &JobId, permit: Option<OwnedSemaphorePer
             outcome_of(follow::follow(host, job, supervisor, LogStart::New).await)
         }
         Ok(None) => {
-            let record = follow::read_exit(&host.job_dir(job));
+            let record = read_exit(&host.job_dir(job));
             outcome_of(follow::finish_ended(host, job, record, LogStart::New).await)
         }
         Err(error) => Outcome {

@@ -1,6 +1,6 @@
 //! Events, logs, attachments and restarts of jobs.
 
-use host_api::frame::{Greeting, ServerFrame, Stream};
+use host_api::frame::{ClientFrame, Greeting, ServerFrame, Stream};
 use host_api::{
     ActiveJob, AttachFlags, AttachReq, Attachment, EventKind, JobStatus, META_PREDECESSOR,
     META_RESTARTS, VolumeBinding, VolumeInfo,
@@ -119,6 +119,87 @@ async fn a_client_that_reconnects_as_its_job_exits_gets_the_rest_of_the_output()
     let attached = host.client.attach(&request).await.unwrap().established().await.unwrap();
     machine.supervisors.meet().await;
     assert_eq!(read_all(attached).await, ("end\n".to_owned(), Some(ServerFrame::Exit(3))));
+    host.stop().await;
+}
+
+#[tokio::test]
+async fn a_job_whose_output_was_lost_does_not_report_success() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let is_failure = |(text, last): &(String, Option<ServerFrame>)| {
+        let expected = "exited with status 0, but its output is incomplete";
+        !text.contains("later")
+            && matches!(last, Some(ServerFrame::Error(it)) if it.contains(expected))
+    };
+    for (id, steps) in [
+        ("host1-head", ["lose", "rows", "say", "later", "exit", "0"]),
+        ("host1-tail", ["say", "earlier", "lose", "rows", "exit", "0"]),
+    ] {
+        let mut job = machine.job(id, &steps).await;
+        job.config.disable_log = true;
+        let mut request = AttachReq::new(&job.id, ALL);
+        let mut attached = host.client.attach(&request).await.unwrap();
+        assert_eq!(attached.greeting().await.unwrap(), Greeting::Waiting);
+        host.client.add_job(&job).await.unwrap();
+        let first = read_all(attached.established().await.unwrap()).await;
+        assert!(is_failure(&first), "{id}: {first:?}");
+
+        request.offsets.get_or_insert_default();
+        let reconnect = async || {
+            read_all(host.client.attach(&request).await.unwrap().established().await.unwrap()).await
+        };
+        let second = reconnect().await;
+        assert!(is_failure(&second), "{id}: {second:?}");
+        std::fs::remove_dir_all(machine.supervisors.specs().pop().unwrap().job_dir).unwrap();
+        let late = reconnect().await;
+        assert!(is_failure(&late), "{id}: {late:?}");
+    }
+    host.stop().await;
+}
+
+#[tokio::test]
+async fn a_job_whose_input_was_lost_is_killed() {
+    let machine = Machine::new();
+    let mut host = machine.start().await;
+    // The bytes that the client has sent when the daemon restarts; without them, the client disconnects.
+    let cases =
+        [("DELETE", None, 137), ("DELETE", Some(6), 0), ("DELETE", Some(7), 137), ("y\n", None, 0)];
+    for (number, (text, sent, status)) in cases.repeat(2).into_iter().enumerate() {
+        let mut job = machine.job(&format!("host1-input{number}"), &["read", ""]).await;
+        (job.config.stdin, job.config.disable_log) = (true, number < cases.len());
+        let mut request = AttachReq::new(&job.id, ALL | AttachFlags::STDIN);
+        let mut attached = host.client.attach(&request).await.unwrap();
+        assert_eq!(attached.greeting().await.unwrap(), Greeting::Waiting);
+        host.client.add_job(&job).await.unwrap();
+        let mut connection = attached.established().await.unwrap().split();
+        connection.1.send(&ClientFrame::Stdin(text.into())).await.unwrap();
+        machine.supervisors.meet().await;
+        if sent.is_some() {
+            host.stop().await;
+            host = machine.start().await;
+        }
+        let mut events = host.client.events(Some(&job.id)).await.unwrap();
+        drop(connection);
+        if let Some(sent) = sent {
+            request.offsets.get_or_insert_default().stdin = sent;
+            let attached = host.client.attach(&request).await.unwrap();
+            let (mut reader, mut writer) = attached.established().await.unwrap().split();
+            drop(writer.send(&ClientFrame::Stdin("".into())).await);
+            while let Ok(Some(_)) = reader.next_frame().await {}
+        }
+        kinds_until(&mut events, EventKind::Stop).await;
+        assert_eq!(
+            host.client.job(&job.id).await.unwrap().exit_status,
+            Some(status),
+            "case {number}"
+        );
+        if job.config.disable_log && (sent, status) == (None, 0) {
+            request.offsets.get_or_insert_default().stdin = text.len() as u64;
+            let attached = host.client.attach(&request).await.unwrap().established().await.unwrap();
+            let last = format!("{:?}", read_all(attached).await.1);
+            assert!(last.contains("input was closed"), "{last}");
+        }
+    }
     host.stop().await;
 }
 

@@ -84,9 +84,9 @@ impl host::NetworkDriver for MockNetwork {
     }
 }
 
-/// Supervisors whose program is its arguments: `say TEXT`, `exit N`, `kill SIGNAL`, `wait` for a
+/// Supervisors whose program is its arguments: `say TEXT`, `lose TEXT`, `exit N`, `kill SIGNAL`, `wait` for a
 /// signal, have a `problem TEXT` with its service, `hang up` on all connections, `meet` the test, or
-/// `exit unreported N`, of which only new connections learn.
+/// `exit unreported N`, of which only new connections learn. `read` meets the test after the first input, and exits at its end.
 #[derive(Clone, Debug)]
 pub(crate) struct Supervisors {
     meeting: Arc<Barrier>,
@@ -137,6 +137,10 @@ impl Supervisors {
 struct Shared {
     state: State,
     output: Vec<u8>,
+    /// The output before this offset was dropped.
+    start: usize,
+    stdin_bytes: u64,
+    has_stdin_ended: bool,
     exit: Option<End>,
     signal: Option<i32>,
     /// Why the service is not up, and whether that was reported to the daemon.
@@ -161,6 +165,9 @@ impl Supervisor {
         let shared = Shared {
             state: State::Ready,
             output: Vec::new(),
+            start: 0,
+            stdin_bytes: 0,
+            has_stdin_ended: false,
             exit: None,
             signal: None,
             problem: (None, true),
@@ -195,6 +202,11 @@ impl Supervisor {
                     shared.lock().unwrap().output.extend_from_slice(text.as_bytes());
                     changed.notify_all();
                 }
+                ("lose", Some(text)) => {
+                    let mut shared = shared.lock().unwrap();
+                    shared.output.extend_from_slice(text.as_bytes());
+                    shared.start = shared.output.len();
+                }
                 ("exit", Some(status)) => self.end(End(Some(status.parse().unwrap()), None)),
                 ("exit unreported", Some(status)) => {
                     self.record_end(End(Some(status.parse().unwrap()), None));
@@ -216,6 +228,17 @@ impl Supervisor {
                         drop(connection.lock().unwrap().shutdown(std::net::Shutdown::Both));
                     }
                 }
+                ("read", _) => {
+                    let is_empty = |shared: &mut Shared| shared.stdin_bytes == 0;
+                    drop(changed.wait_while(shared.lock().unwrap(), is_empty).unwrap());
+                    self.meeting.wait();
+                    let is_open =
+                        |shared: &mut Shared| !shared.has_stdin_ended && shared.signal.is_none();
+                    let done = changed.wait_while(shared.lock().unwrap(), is_open).unwrap();
+                    let end = End(done.has_stdin_ended.then_some(0), done.signal);
+                    drop(done);
+                    self.end(end);
+                }
                 ("wait", _) => {
                     let running = shared.lock().unwrap();
                     drop(changed.wait_while(running, |shared| shared.signal.is_none()).unwrap());
@@ -230,17 +253,15 @@ impl Supervisor {
         let directory = self.spec.job_dir.join(SPOOL_NAME);
         std::fs::create_dir_all(&directory).unwrap();
         let mut options = std::fs::File::options();
-        let file = options.create(true).append(true).open(directory.join("stdout.0"));
+        let name = format!("stdout.{}", self.shared.0.lock().unwrap().start);
+        let file = options.create(true).append(true).open(directory.join(name));
         file.unwrap().write_all(text.as_bytes()).unwrap();
     }
 
     fn record_end(&self, how: End) {
-        std::fs::write(
-            self.spec.job_dir.join("exit.json"),
-            serde_json::to_vec(&self.exit_record(how)).unwrap(),
-        )
-        .unwrap();
         let mut shared = self.shared.0.lock().unwrap();
+        let record = serde_json::to_vec(&self.exit_record(how, &shared.output)).unwrap();
+        std::fs::write(self.spec.job_dir.join("exit.json"), record).unwrap();
         shared.exit = Some(how);
         shared.state = State::Exited;
     }
@@ -258,7 +279,7 @@ impl Supervisor {
         }
     }
 
-    fn exit_record(&self, End(code, signal): End) -> ExitRecord {
+    fn exit_record(&self, End(code, signal): End, output: &[u8]) -> ExitRecord {
         ExitRecord {
             job_id: self.spec.job_id.clone(),
             state: State::Exited,
@@ -269,6 +290,7 @@ impl Supervisor {
             memory_peak: None,
             error: None,
             exit_message_offset: None,
+            stdout_bytes: Some(output.len() as u64),
             started_at_unix_ns: Some(self.started),
             ended_at_unix_ns: unix_now(),
         }
@@ -284,6 +306,12 @@ impl Supervisor {
         while let Ok(count @ 1..) = stream.read(&mut chunk) {
             decoder.extend(&chunk[..count]);
             while let Some(frame) = decoder.next_frame::<ClientFrame>().unwrap() {
+                if let ClientFrame::Stdin(bytes) = &frame {
+                    self.shared.0.lock().unwrap().stdin_bytes += bytes.len() as u64;
+                }
+                self.shared.0.lock().unwrap().has_stdin_ended |=
+                    matches!(frame, ClientFrame::StdinEnd);
+                self.shared.1.notify_all();
                 if let ClientFrame::Request(request) = frame {
                     self.order(&request.order, &writer);
                     send(
@@ -335,6 +363,7 @@ impl Supervisor {
                 })
                 .unwrap();
             let has_problem = !guard.problem.1;
+            at = at.max(guard.start);
             let (bytes, state) = (guard.output.get(at..).unwrap_or_default().to_vec(), guard.state);
             drop(guard);
             if !bytes.is_empty() {
@@ -364,8 +393,9 @@ impl Supervisor {
             pid: (shared.state == State::Running).then_some(4711),
             supervisor_pid: 1,
             started_at_unix_ns: Some(self.started),
-            exit: shared.exit.map(|how| self.exit_record(how)),
+            exit: shared.exit.map(|how| self.exit_record(how, &shared.output)),
             oom_kills: 0,
+            stdin_bytes: Some(shared.stdin_bytes),
             streams: Vec::new(),
             services: vec![ServiceReport {
                 name: "web".to_owned(),

@@ -60,6 +60,8 @@ pub enum LoadError {
     Statement(#[from] tokio_postgres::Error),
     #[error("the dump does not name the database's owner")]
     NoOwner,
+    #[error("the dump is empty or damaged: it contains no database")]
+    NoDatabase,
     #[error("cannot restore the platform's database {name}: {problem}")]
     Platform { name: String, problem: String },
 }

@@ -106,6 +106,9 @@ pub struct JobSpec {
     /// Whether a program that prints faster than the log's limit has to wait.
     #[serde(default)]
     pub limit_log_rate: bool,
+    /// Whether a client that stops reading the output blocks the program, instead of being disconnected.
+    #[serde(default)]
+    pub waits_for_readers: bool,
     /// How layers are passed to the overlay, as found by the daemon's probe.
     #[serde(default)]
     pub layer_method: LayerMethod,

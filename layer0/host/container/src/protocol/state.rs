@@ -52,6 +52,9 @@ pub struct StateReport {
     pub exit: Option<ExitRecord>,
     /// Processes killed for lack of memory so far.
     pub oom_kills: u64,
+    /// How many bytes of standard input the supervisor has accepted.
+    #[serde(default)]
+    pub stdin_bytes: Option<u64>,
     /// Spooled output, one entry for stdout, stderr and init.
     pub streams: Vec<StreamReport>,
     pub services: Vec<ServiceReport>,
@@ -119,6 +122,9 @@ pub struct ExitRecord {
     /// the program.
     #[serde(default, rename = "last_words")]
     pub exit_message_offset: Option<u64>,
+    /// The length of standard output, including bytes that were dropped.
+    #[serde(default)]
+    pub stdout_bytes: Option<u64>,
     /// Wall clock of the program's start, nanoseconds since the epoch.
     pub started_at_unix_ns: Option<u64>,
     /// Wall clock of the end, nanoseconds since the epoch.

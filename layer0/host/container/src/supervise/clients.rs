@@ -21,7 +21,7 @@ const BUFFER: usize = 256 * 1024;
 /// Maximum size of a client's buffer with replies, after which the client is dropped.
 const MAX_PENDING: usize = 1024 * 1024;
 /// A client that follows output and reads nothing for this long is dropped, so that it cannot block
-/// the job.
+/// the job, unless the job waits for its readers.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long after its connection a new client can order output when the job has ended.
@@ -36,9 +36,10 @@ pub(super) fn listener() -> io::Result<UnixListener> {
 }
 
 /// The connections to this supervisor.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Clients {
     all: Vec<Client>,
+    waits_for_readers: bool,
 }
 
 #[derive(Debug)]
@@ -64,6 +65,10 @@ struct Follow {
 }
 
 impl Clients {
+    pub(super) fn new(waits_for_readers: bool) -> Self {
+        Self { all: Vec::new(), waits_for_readers }
+    }
+
     /// Accepts connections of root and closes others.
     pub(super) fn accept(
         &mut self,
@@ -117,6 +122,8 @@ impl Clients {
     ) {
         for client in &mut self.all {
             client.pump(spools, closed, exit_message_offset, now);
+            let may_stall = self.waits_for_readers && !client.follows.is_empty();
+            client.dead |= client.is_stalled(now) && !may_stall;
         }
         // A closed connection stays until its remaining input was taken.
         let waits = |client: &Client| client.sends_stdin && !room && client.decoder.buffered() > 0;
@@ -268,9 +275,10 @@ impl Client {
                 break;
             }
         }
-        if self.pending() > 0 && now.duration_since(self.last_progress) > STALL_TIMEOUT {
-            self.dead = true;
-        }
+    }
+
+    fn is_stalled(&self, now: Instant) -> bool {
+        self.pending() > 0 && now.duration_since(self.last_progress) > STALL_TIMEOUT
     }
 
     /// Adds output of each stream to the buffer; false when there was none.
@@ -355,6 +363,26 @@ impl AsFd for Client {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stalled_reader_is_dropped_unless_the_job_waits_for_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let create = |stream| Spool::create(dir.path(), stream, kit_units::Bytes(1 << 20)).unwrap();
+        let mut spools = Stream::ALL.map(create);
+        spools[0].append(&vec![0; 2 * BUFFER]);
+        for (waits_for_readers, remaining) in [(false, 0), (true, 1)] {
+            let (ours, _theirs) = UnixStream::pair().unwrap();
+            rustix::net::sockopt::set_socket_send_buffer_size(&ours, 4096).unwrap();
+            ours.set_nonblocking(true).unwrap();
+            let (mut clients, start) = (Clients::new(waits_for_readers), Instant::now());
+            clients.all.push(Client::new(ours, start));
+            clients.all[0].follow([Some(0), None, None], &spools);
+            for now in [start, start + 2 * STALL_TIMEOUT] {
+                clients.pump(&spools, [false; 3], u64::MAX, true, now);
+            }
+            assert_eq!(clients.len(), remaining);
+        }
+    }
 
     /// Nothing else would wake the supervisor: it reads no more output while the client lags behind.
     #[test]

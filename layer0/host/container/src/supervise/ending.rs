@@ -142,6 +142,7 @@ impl Supervisor {
             memory_peak: memory.and_then(|memory| memory.peak),
             error: self.failure.clone(),
             exit_message_offset: Some(self.exit_message_offset),
+            stdout_bytes: Some(self.spools[0].end()),
             started_at_unix_ns: self.started_at,
             ended_at_unix_ns: unix_now(),
         }

@@ -122,7 +122,7 @@ impl Supervisor {
             signals: sys::signals_as_descriptor()?,
             spools: [spool(Stream::Stdout)?, spool(Stream::Stderr)?, spool(Stream::Init)?],
             listener: clients::listener()?,
-            clients: Clients::default(),
+            clients: Clients::new(spec.waits_for_readers),
             state: State::Initial,
             container: None,
             streams: Streams::new(spec.limit_log_rate.then(|| log_rate::LogRate::new(now))),
@@ -255,7 +255,8 @@ impl Supervisor {
             self.init_ended.is_none() && self.streams.paused_until(self.stepped_at).is_some();
         for stream in [Stream::Stdout, Stream::Stderr] {
             let spool = &self.spools[usize::from(stream.number() - 1)];
-            let held_up = self.clients.lag_behind(spool, stream, self.spec.spool_bytes.0 / 2);
+            let held_up = self.init_ended.is_none()
+                && self.clients.lag_behind(spool, stream, self.spec.spool_bytes.0 / 2);
             let fd = self.streams.output(stream).filter(|_| !held_up && !is_paused);
             all.extend(fd.map(|fd| (Source::Output(stream), fd, readable)));
         }
@@ -441,6 +442,7 @@ impl Supervisor {
             started_at_unix_ns: self.started_at,
             exit: self.exit.clone(),
             oom_kills: self.oom_kills,
+            stdin_bytes: Some(self.streams.input_bytes()),
             streams: self.spools.iter().map(Spool::report).collect(),
             services: self.services.report(),
         }

@@ -30,6 +30,7 @@ pub(super) struct Streams {
     stdin: Option<OwnedFd>,
     queue: VecDeque<u8>,
     stdin_ended: bool,
+    input_bytes: u64,
     is_terminal: bool,
     /// Whether the descriptors have arrived; input before that is buffered.
     is_open: bool,
@@ -131,8 +132,16 @@ impl Streams {
         }
     }
 
+    /// The length of the input before its end, whether or not the program reads it.
+    pub(super) fn input_bytes(&self) -> u64 {
+        self.input_bytes
+    }
+
     /// Buffers input from a client.
     pub(super) fn push_input(&mut self, bytes: &[u8]) {
+        if !self.stdin_ended {
+            self.input_bytes += bytes.len() as u64;
+        }
         if (self.stdin.is_some() || !self.is_open) && !self.stdin_ended {
             self.queue.extend(bytes);
             self.feed();

@@ -56,6 +56,9 @@ pub async fn load_cluster(
     if let Some(name) = missing.pop() {
         return Err(LoadError::Platform { name, problem: "it is not in the backup".to_owned() });
     }
+    if platform.is_empty() && reports.is_empty() {
+        return Err(LoadError::NoDatabase);
+    }
     // The loads did not wait for their commits. A commit that does makes all earlier ones durable.
     let flush = "SET synchronous_commit = on; \
                  SELECT pg_logical_emit_message(true, 'flynn', 'restored')";

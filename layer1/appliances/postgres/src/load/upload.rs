@@ -382,9 +382,10 @@ impl Upload {
         match error {
             LoadError::Read(error) => unreadable(&error),
             LoadError::Statement(error) => self.failed(sql, &error),
-            LoadError::Connect(_) | LoadError::NoOwner | LoadError::Platform { .. } => {
-                failure("cannot load the dump", &error)
-            }
+            LoadError::Connect(_)
+            | LoadError::NoOwner
+            | LoadError::NoDatabase
+            | LoadError::Platform { .. } => failure("cannot load the dump", &error),
         }
     }
 

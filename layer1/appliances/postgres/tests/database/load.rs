@@ -88,6 +88,8 @@ async fn a_format_1_backup_restores_despite_problems_in_app_databases() {
 
     let interrupted = load(&platform, &dump.stdout[..dump.stdout.len() * 3 / 4]).await;
     assert!(matches!(interrupted, Err(LoadError::Read(_))), "{interrupted:?}");
+    let empty = load(&[], b"").await;
+    assert!(matches!(empty, Err(LoadError::NoDatabase)), "{empty:?}");
     let reports = load(&platform, &dump.stdout).await.unwrap();
     assert_eq!(run(&controller, "TABLE apps").await, ["shop"]);
     assert_eq!(run(&blobs, "TABLE files").await, ["slug"]);

@@ -10,7 +10,7 @@ use controller_api::NewJob;
 use host_api::frame::{ClientFrame, Greeting, ServerFrame, Stream};
 use host_api::{
     AttachError, AttachFlags, AttachReq, Attachment, FrameReader, FrameWriter, HostClient, Job,
-    Offsets,
+    Offsets, SentInput,
 };
 use kit_http::{ApiError, Upgrading};
 use kit_ids::JobId;
@@ -114,7 +114,8 @@ impl Attached {
     async fn pass(self, client: impl AsyncRead + AsyncWrite) {
         let Self { host, job: _, request, tty, attachment } = self;
         let (reader, writer) = tokio::io::split(client);
-        let mut input = Input { reader, buffer: BytesMut::new(), pending: None };
+        let mut input =
+            Input { reader, buffer: BytesMut::new(), pending: None, sent: SentInput::default() };
         let mut output = Output { writer, offsets: Offsets::default() };
         let mut attachment = attachment;
         loop {
@@ -123,6 +124,7 @@ impl Attached {
                 end = output.follow(&mut from) => end,
                 () = input.follow(&mut to) => End::Finished,
             };
+            output.offsets.stdin = input.sent.bytes;
             let reason = match end {
                 End::Finished => break,
                 End::Broken if tty => TERMINAL_LOST.to_owned(),
@@ -295,11 +297,15 @@ struct Input<C> {
     buffer: BytesMut,
     /// A frame that may not have reached the host.
     pending: Option<ClientFrame>,
+    sent: SentInput,
 }
 
 impl<C: AsyncRead> Input<C> {
     /// Returns when the client leaves. Can be dropped and called again with another connection.
     async fn follow(&mut self, to: &mut FrameWriter) {
+        self.pending.take_if(|frame| matches!(frame, ClientFrame::Stdin(_)));
+        // `Output::follow` notices that the host has disconnected.
+        drop(self.sent.resume(to).await);
         loop {
             if self.pending.is_none() {
                 self.pending = match ClientFrame::decode(&mut self.buffer) {
@@ -310,8 +316,7 @@ impl<C: AsyncRead> Input<C> {
                 };
             }
             if let Some(frame) = &self.pending {
-                if to.send(frame).await.is_err() {
-                    // `Output::follow` notices that the host has disconnected.
+                if self.sent.send(to, frame).await.is_err() {
                     return std::future::pending().await;
                 }
                 self.pending = None;
