@@ -141,7 +141,7 @@ pub(crate) async fn touch(db: &impl Db, server: &AppId) -> Result<()> {
     execute(db, query, &[&server.as_str()]).await
 }
 
-/// Whether a database may be on its way to a server: it was chosen within `recent`, or an operation of its provider or a
+/// Whether a database may be on its way to or from a server: it was chosen within `recent`, or an operation of its provider or a
 /// restore that started before it was last chosen is unfinished.
 pub(crate) async fn is_awaited(db: &impl Db, server: &AppId, recent: Duration) -> Result<bool> {
     let query = format!(

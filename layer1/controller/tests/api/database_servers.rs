@@ -5,8 +5,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use appliance_api::provider::IDEMPOTENCY_KEY;
+use appliance_api::transfer::{Event, encode};
 use axum::extract::{Query, State};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use controller_api::{
     META_PREVIEW_OF, Operation, OperationKind, OperationRequest, Resource, ServerKind,
@@ -14,7 +15,7 @@ use controller_api::{
 };
 use discoverd_api::Instance;
 use fixture::{DEADLINE, FakeHost, On, TestCluster, eventually};
-use http::HeaderMap;
+use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
@@ -68,7 +69,11 @@ fn routes(providers: Shared) -> Router {
         Json(Vec::from_iter(own.map(|(_, id)| json!({"id": id, "bytes": 7}))))
     };
     let rotate = async |Query(query): Selection| Json(database(&query["id"], "b"));
+    let events = [Event::Data("{}".into()), Event::Done { warnings: Vec::new() }];
+    let inventory = events.map(|event| encode(&Ok(event))).concat();
     Router::new()
+        .route("/databases/fence", any(StatusCode::SERVICE_UNAVAILABLE))
+        .route("/databases/move", post(inventory))
         .route("/databases", post(create).delete(remove))
         .route("/databases/description", get(async || r#"{"engine":"Fake"}"#))
         .route("/databases/prepare", post(async || ()))
@@ -352,6 +357,40 @@ async fn replicas_follow_the_hosts_except_for_previews() {
     assert_eq!(api.change_team_server(&single.name, &replicas(3)).await.unwrap().replicas, 3);
     let refused = api.change_team_server(&main.name, &replicas(1)).await.unwrap_err();
     assert!(refused.to_string().contains("cannot shrink"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_move_gives_up_replicas_only_on_request_and_keeps_its_source() {
+    let world = World::start().await;
+    let cluster = &world.cluster;
+    // This server is created while too few hosts are available.
+    let single = world.server(&world.add("blog", json!({})).await.unwrap()).await.name;
+    for host in ["host1", "host2"] {
+        FakeHost::start_as(host, &cluster.tasks, &cluster.discoverd).await;
+    }
+    let replicated = world.add("shop", json!({"dedicated": true})).await.unwrap();
+    let id = replicated.id.as_ref().unwrap();
+    let mut request = OperationRequest::for_resource(OperationKind::Move, "postgres", id);
+    request.options.server = Some(single.clone());
+    let error = world.run("shop", &request).await.error.unwrap();
+    assert!(error.contains(&format!("flynn resource resize {single} --replicas 3")), "{error}");
+
+    let choice = TeamServerChange { replicas: Some(1), ..TeamServerChange::default() };
+    cluster.api().change_team_server(&single, &choice).await.unwrap();
+    // The fake providers cannot copy, so this move does not finish.
+    let (api, copying) = (cluster.api(), tokio::sync::Notify::new());
+    let started = api.start_operation("shop", &request).await.unwrap();
+    let followed = api.follow_operation(started, |message| {
+        if message.text.contains("Expect it to be unavailable") {
+            copying.notify_one();
+        }
+    });
+    tokio::select! {
+        () = copying.notified() => {}
+        done = tokio::time::timeout(DEADLINE, followed) => panic!("{done:?}"),
+    }
+    let refused = api.delete_team_server(&replicated.env["FLYNN_POSTGRES"]).await.unwrap_err();
+    assert!(refused.to_string().contains("or moving a database"), "{refused}");
 }
 
 #[tokio::test]

@@ -208,6 +208,10 @@ impl Run<'_> {
         let owned = self.resource(&client).await?;
         let (owner, resource) = (moves::owner(&client, &owned, &app).await?, owned.resource);
         let from = servers::locate(&client, &provider, &resource.external_id).await?;
+        if let Placement::Team(source) = &from {
+            // It has no resource after the switch, but the last stage still needs it.
+            store::team_servers::touch(&client, &store::apps::id(&source.app)?).await?;
+        }
         let like = servers::options_like(&client, &provider, &resource).await?;
         let is_own =
             matches!(&from, Placement::Team(it) if it.app.team_name() == owner.team_name());
@@ -234,8 +238,11 @@ impl Run<'_> {
         let checked = target.step(MoveStep::Check(inventory)).await.map_err(after_call)?;
         refuse_any("cannot move the database", &checked.obstacles)?;
         if let Placement::Team(server) = &to {
-            let disk =
-                servers::size::of_server(&self.worker.client().await?, &server.app).await?.disk;
+            let client = self.worker.client().await?;
+            if self.operation.request.options.replicas != Some(1) {
+                servers::size::check_keeps_replicas(&client, &resource, &server.app).await?;
+            }
+            let disk = servers::size::of_server(&client, &server.app).await?.disk;
             let needed = checked.bytes.saturating_add(bytes.saturating_mul(SPACE_FACTOR));
             if disk > 0 && needed > disk {
                 return Err(Failure::Final(format!(

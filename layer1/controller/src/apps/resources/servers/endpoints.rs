@@ -191,7 +191,7 @@ pub(crate) async fn delete(
         ));
     }
     if store::team_servers::is_awaited(&client, &store::apps::id(&server)?, Duration::ZERO).await? {
-        let text = "an operation may be creating a database on this server: try again when it has finished";
+        let text = "an operation may be creating or moving a database on this server: try again when it has finished";
         return Err(ApiError::conflict(text).into());
     }
     drop(client);

@@ -1,13 +1,15 @@
 //! The memory, the disk and the replicas of a server: their limits, defaults and current values.
 
-use controller_api::{App, DatabaseEngine, Release, parse_volume_size};
+use controller_api::{
+    App, DatabaseEngine, META_DATABASE_REPLICAS, Release, Resource, parse_volume_size,
+};
 use host_api::ResourceKind;
 use kit_pg::GenericClient;
 use kit_units::Bytes;
 
 use crate::apps::resources::engines;
 use crate::apps::{protection, releases, volumes};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::state::Backends;
 use crate::store;
 
@@ -125,6 +127,28 @@ pub(crate) async fn of_server(db: &impl GenericClient, server: &App) -> Result<S
     };
     let (memory, disk) = requested(&release);
     Ok(Size { memory, disk, replicas: counts.get(process_of(&release)).copied().unwrap_or(0) })
+}
+
+/// Refuses to move a replicated database to a server that has one replica although nobody chose that.
+pub(crate) async fn check_keeps_replicas(
+    db: &impl GenericClient,
+    resource: &Resource,
+    target: &App,
+) -> Result<()> {
+    let is_chosen = target.meta.get(META_DATABASE_REPLICAS).is_some_and(|count| count == "1");
+    let Some(source) = resource.database_service().filter(|_| !is_chosen) else { return Ok(()) };
+    let Some(source) = optional(store::apps::find(db, source).await)? else { return Ok(()) };
+    if of_server(db, &source).await?.replicas < engines::REPLICATED
+        || of_server(db, target).await?.replicas > 1
+    {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the database would lose its replicas: server {0} has none, probably because a host was unavailable at its \
+         start. With three hosts, run `flynn resource resize {0} --replicas 3`, or accept this with --replicas 1 in \
+         that command. Then move the database with --server {0}",
+        target.name
+    )))
 }
 
 /// The volume size of a new server. It fails if `wanted` fits on too few hosts.
