@@ -7,6 +7,7 @@ mod client;
 mod component;
 mod error;
 mod json;
+mod keepalive;
 mod object;
 mod router;
 pub mod routing;

@@ -44,9 +44,6 @@ impl Default for ServeOptions {
     }
 }
 
-/// The TCP keep-alive of all connections.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
 /// Runs `router` on `listener` until the task node is stopped. Handlers can use
 /// `axum::extract::ConnectInfo<SocketAddr>`.
 pub fn serve(tasks: &Tasks, listener: TcpListener, router: Router) -> std::io::Result<Running> {
@@ -205,10 +202,9 @@ fn end_events_at_stop(tasks: &Tasks, response: Response) -> Response {
 }
 
 fn tune(stream: &TcpStream) {
-    let keepalive = socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
     // Both only fail if the connection is closed. Its first read returns that error.
     drop(stream.set_nodelay(true));
-    drop(socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive));
+    drop(crate::keepalive::enable(stream));
 }
 
 fn accept_backoff() -> Backoff {

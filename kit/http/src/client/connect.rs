@@ -22,9 +22,6 @@ use tokio::net::UnixStream;
 
 use super::proxy::{Proxy, Server};
 
-/// The TCP keep-alive of all connections.
-const KEEPALIVE: Duration = Duration::from_secs(30);
-
 /// The result of [`Resolve::resolve`]. After None, the next resolver is used.
 pub type Resolved<'a> =
     Pin<Box<dyn Future<Output = io::Result<Option<Vec<SocketAddr>>>> + Send + 'a>>;
@@ -225,9 +222,7 @@ async fn dial_first(host: &str, addrs: &[SocketAddr], timeout: Duration) -> io::
         match within(timeout, "connect", TcpStream::connect(addr)).await {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
-                let keepalive =
-                    socket2::TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE);
-                socket2::SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+                crate::keepalive::enable(&stream)?;
                 return Ok(stream);
             }
             Err(error) => last = Some(io::Error::new(error.kind(), format!("{addr}: {error}"))),
