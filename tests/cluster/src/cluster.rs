@@ -150,12 +150,21 @@ impl Cluster {
     async fn bootstrap(
         prefix: &str,
         network: Hosts,
+        nodes: Vec<Node>,
+        options: &[&str],
+    ) -> anyhow::Result<Self> {
+        nodes[0].import_platform()?;
+        Self::bootstrap_imported(prefix, network, nodes, options).await
+    }
+
+    pub(crate) async fn bootstrap_imported(
+        prefix: &str,
+        network: Hosts,
         mut nodes: Vec<Node>,
         options: &[&str],
     ) -> anyhow::Result<Self> {
         let others = nodes.split_off(1);
         let first = nodes.pop().context("a cluster has hosts")?;
-        first.import_platform()?;
         let all = std::iter::once(&first).chain(&others);
         let ips: Vec<_> = all.map(|node| node.host.ip.to_string()).collect();
         let (count, ips) = (ips.len().to_string(), ips.join(","));

@@ -7,6 +7,7 @@ mod jobs;
 mod load;
 pub mod neighbours;
 mod node;
+mod packaged;
 mod platform;
 mod released;
 pub mod several;
@@ -23,6 +24,7 @@ pub use node::{
     Node, TIMEOUT, binaries, on_bare_host, on_host, on_host_with_disk, on_host_with_disk_size,
     on_small_host, until,
 };
+pub use packaged::{install_package, on_packaged_cluster};
 pub use platform::{
     DOMAIN, Platform, on_default_platform, on_installed_platform, on_platform,
     on_platform_with_disk,

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -159,10 +159,15 @@ fn enter_network(id: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Replaces the programs under test.
+pub(crate) static PROGRAMS: OnceLock<PathBuf> = OnceLock::new();
+
 /// The directory of the programs under test: `FLYNN_TEST_BIN`, or that of this build.
 pub fn binaries() -> anyhow::Result<PathBuf> {
-    if let Some(dir) = std::env::var_os("FLYNN_TEST_BIN") {
-        return Ok(dir.into());
+    if let Some(dir) =
+        PROGRAMS.get().cloned().or(std::env::var_os("FLYNN_TEST_BIN").map(Into::into))
+    {
+        return Ok(dir);
     }
     let me = std::env::current_exe()?;
     let dir = me.ancestors().find(|dir| dir.join("flynn-host").is_file());

@@ -94,8 +94,11 @@ impl Platform {
     async fn run_bootstrap(node: Node, options: &[&str], min_uptime: &str) -> anyhow::Result<Self> {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).args(options).env("CLUSTER_DOMAIN", DOMAIN);
-        // Tests behave the same on kernels with and without WireGuard.
-        command.arg("--no-encryption").env("MIN_UPTIME", min_uptime);
+        // Tests behave the same on kernels with and without WireGuard. Versions before 0.4.0 lack the option.
+        let help = crate::cluster::printed(&mut node.flynn_host(&["bootstrap", "--help"])?)?;
+        command
+            .args(Some("--no-encryption").filter(|option| help.contains(option)))
+            .env("MIN_UPTIME", min_uptime);
         let done = tokio::task::spawn_blocking(move || command.output()).await??;
         let bootstrap_output = String::from_utf8_lossy(&done.stdout).into_owned();
         if !done.status.success() {

@@ -1,10 +1,12 @@
 //! Redis, MySQL and MongoDB under their example apps: daily use on one host, then faults on three hosts.
 
+mod apps;
 mod commands;
 mod drill;
 mod endurance;
 mod faults;
 mod local_clients;
+mod release_update;
 mod writers;
 
 use std::collections::BTreeSet;

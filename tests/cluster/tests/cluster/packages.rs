@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::several::{on, on_hosts, start_app};
-use cluster_tests::{Node, binaries};
+use cluster_tests::{Node, binaries, install_package};
 use discoverd_api::{Client, Instance, Servers};
 use host_api::{ActiveJob, HostStatus};
 
@@ -125,20 +125,10 @@ fn build_package(dir: &Path, version: &str) -> anyhow::Result<PathBuf> {
     Ok(file)
 }
 
-/// Hides this machine's packages and its systemd from the host, and replaces the daemon by that of the package.
+/// Replaces the daemon by that of the package.
 fn install_first(node: &mut Node, package: &Path) -> anyhow::Result<()> {
     let host = node.host.clone();
-    for (number, lower) in ["/usr", "/var/lib/dpkg", "/var/log"].iter().enumerate() {
-        let [upper, work] = ["upper", "work"].map(|name| host.dir.join(format!("{name}{number}")));
-        fs::create_dir(&upper).and_then(|()| fs::create_dir(&work))?;
-        let (upper, work) = (upper.display(), work.display());
-        let options = format!("lowerdir={lower},upperdir={upper},workdir={work}");
-        host.run(&["mount", "-t", "overlay", "-o", &options, "overlay", lower])?;
-    }
-    if Path::new("/run/systemd").exists() {
-        host.run(&["mount", "-t", "tmpfs", "tmpfs", "/run/systemd"])?;
-    }
-    run(host.command("dpkg").arg("--install").arg(package))?;
+    install_package(&host, package)?;
     let status: HostStatus = node.get_json(host_api::PORT, "/host/status")?;
     node.kill_daemon()?;
     let mut start = host.command("/usr/bin/flynn-host");

@@ -28,7 +28,8 @@ pub(super) fn violations(tree: &Tree, programs: &[String]) -> anyhow::Result<Vec
         .extend(listed.difference(&defined).map(|name| format!("{file}: no test is named {name}")));
 
     let hint = "run it, and then `script/test --record`";
-    let names = programs.iter().chain(scenarios.iter().map(|scenario| &scenario.name));
+    let in_tiers = scenarios.iter().filter(|scenario| !scenario.is_explicit);
+    let names = programs.iter().chain(in_tiers.map(|scenario| &scenario.name));
     let unrecorded = names.filter(|name| costs.get(name).is_none());
     found.extend(unrecorded.map(|name| format!("{} has no cost of {name}: {hint}", costs::FILE)));
 

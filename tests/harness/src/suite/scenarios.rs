@@ -26,6 +26,8 @@ struct Entry {
     #[serde(default)]
     core: bool,
     #[serde(default)]
+    explicit: bool,
+    #[serde(default)]
     needs: Needs,
     program: Option<String>,
 }
@@ -38,6 +40,8 @@ pub(crate) struct Scenario {
     /// `PACKAGE/TARGET`.
     pub(crate) program: String,
     pub(crate) is_core: bool,
+    /// Whether only its whole name selects it.
+    pub(crate) is_explicit: bool,
     pub(crate) needs: Needs,
 }
 
@@ -46,10 +50,17 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Scenario>> {
         toml::from_str(text).with_context(|| format!("invalid {FILE}"))?;
     let (mut scenarios, mut names) = (Vec::new(), BTreeSet::new());
     for (area, entries) in areas {
-        for (name, Entry { core, needs, program }) in entries {
+        for (name, Entry { core, explicit, needs, program }) in entries {
             ensure!(names.insert(name.clone()), "{FILE} lists {name} twice");
             let program = program.unwrap_or_else(|| CLUSTER_PROGRAM.to_owned());
-            scenarios.push(Scenario { name, area: area.clone(), program, is_core: core, needs });
+            scenarios.push(Scenario {
+                name,
+                area: area.clone(),
+                program,
+                is_core: core,
+                is_explicit: explicit,
+                needs,
+            });
         }
     }
     Ok(scenarios)
@@ -75,6 +86,9 @@ pub(super) fn named<'a>(
         chosen.push((rule, word));
     }
     let is_chosen = |scenario: &&Scenario| {
+        if scenario.is_explicit {
+            return words.contains(&scenario.name);
+        }
         words.is_empty() || chosen.iter().any(|(rule, word)| rule(scenario, word))
     };
     Ok(scenarios.iter().filter(is_chosen).collect())
@@ -97,6 +111,14 @@ mod tests {
         assert_eq!(names("restore").unwrap(), ["restore"]);
         assert_eq!(names("_").unwrap(), ["restore_all", "host_backups"]);
         assert!(names("bakups").unwrap_err().contains("no area or scenario matches \"bakups\""));
+    }
+
+    #[test]
+    fn an_explicit_scenario_needs_its_whole_name() {
+        let scenarios = parse("[updates]\nrelease = { explicit = true }").unwrap();
+        let count = |word: &str| named(&scenarios, &[word.to_owned()]).unwrap().len();
+        assert_eq!(["updates", "rel", "release"].map(count), [0, 0, 1]);
+        assert!(named(&scenarios, &[]).unwrap().is_empty());
     }
 
     #[test]

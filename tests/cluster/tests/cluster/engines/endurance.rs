@@ -1,6 +1,5 @@
 //! Apps with all four databases and a volume take writes, while a seeded schedule mixes operations with faults of hosts.
 
-mod apps;
 mod usage;
 
 use std::time::{Duration, Instant};
@@ -11,8 +10,8 @@ use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
-use self::apps::{App, OPERATIONS, Operation};
 use self::usage::Usage;
+use super::apps::{self, App, OPERATIONS, Operation};
 use super::faults::{DURATION, LOSS_WINDOW};
 use super::note;
 
@@ -54,7 +53,8 @@ fn no_write_is_lost_among_operations_and_faults() {
                 let name =
                     format!("{:?} of {}, {:?}", step.operation, apps[step.app].name, step.fault);
                 note(&name);
-                run_step(&mut cluster, &mut apps, step).await.context(name)?;
+                let result = run_step(&mut cluster, &mut apps, step).await;
+                result.inspect_err(|_| apps[step.app].print_state(&cluster)).context(name)?;
             }
             note(&format!("after round {round}: {}", Usage::measure(&cluster)?));
             if started.elapsed() >= duration {

@@ -1,4 +1,4 @@
-//! The apps of the endurance test, and what their owner does with them.
+//! The apps of the endurance and update tests, and what their owner does with them.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use controller_api::{TeamServer, Volume};
 
 use crate::engines::faults::{until_replicated, until_stored};
 use crate::engines::writers::Writers;
-use crate::engines::{ENGINES, Engine, log, push};
+use crate::engines::{ENGINES, Engine, log, note, push};
 use crate::examples::Example;
 
 /// Relative to `examples`.
@@ -134,6 +134,23 @@ impl App {
         Running::spawn(command, platform.home().join("operation.log"))
     }
 
+    /// A failure may not recur with the same seed, so the test's log must explain it.
+    pub(super) fn print_state(&self, cluster: &Cluster) {
+        let print = |args: &[&str]| {
+            let output = cluster.platform.flynn(args).unwrap_or_else(|error| error.to_string());
+            note(&format!("flynn {}\n{output}", args.join(" ")));
+        };
+        print(&["-a", self.name, "resource", "operations", "--json"]);
+        let servers = servers(&cluster.platform).unwrap_or_default();
+        let names = servers.iter().map(|server| server.name.as_str());
+        for app in names.chain([self.name, "controller", "scheduler"]) {
+            print(&["-a", app, "ps", "--all"]);
+            print(&["-a", app, "log", "-n", "200"]);
+        }
+        note(&cluster.operator(&["doctor"]).unwrap_or_else(|error| format!("{error:#}")));
+        cluster.nodes().for_each(|node| note(&node.log()));
+    }
+
     /// Waits until the app has recovered, and checks all its writes. Returns how many were lost within the allowed times.
     pub(super) async fn verify(&self, cluster: &Cluster) -> anyhow::Result<usize> {
         if let Some(engine) = self.engine {
@@ -148,12 +165,15 @@ impl App {
 
 /// Frees the disk space of the servers that earlier moves have left. Returns the highest memory limit of any server.
 pub(super) fn remove_unused_servers(platform: &Platform) -> anyhow::Result<u64> {
-    let servers: Vec<TeamServer> =
-        serde_json::from_str(&platform.flynn(&["resource", "servers", "--json"])?)?;
+    let servers = servers(platform)?;
     for server in servers.iter().filter(|server| server.resources.is_empty()) {
         platform.flynn(&["resource", "servers", "remove", "--yes", &server.name])?;
     }
     servers.iter().map(|server| server.memory).max().context("there is no server")
+}
+
+fn servers(platform: &Platform) -> anyhow::Result<Vec<TeamServer>> {
+    Ok(serde_json::from_str(&platform.flynn(&["resource", "servers", "--json"])?)?)
 }
 
 fn next_volume_host(cluster: &Cluster) -> anyhow::Result<String> {
