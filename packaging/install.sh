@@ -88,8 +88,8 @@ check_machine() {
     check_ipv4 /proc/net
     check_kernel
     check_memory" </dev/null
-  [ "$(df -Pm /usr | awk 'NR == 2 {print $4}')" -ge 3000 ] ||
-    fail 'the packages need 3000 MB of free space in /usr' 'free some space and try again'
+  [ "$(df -Pm /usr | awk 'NR == 2 {print $4}')" -ge 3500 ] ||
+    fail 'the packages need 3500 MB of free space in /usr' 'free some space and try again'
 }
 
 # Retries while another apt, such as that of a cloud image's first boot, has locked the lists: it does not wait for that lock.
