@@ -5,8 +5,7 @@ pub(crate) mod detached;
 mod image;
 mod job;
 
-use std::convert::Infallible;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -27,6 +26,7 @@ pub use self::image::{PullImage, is_container_image};
 use crate::hinted;
 use crate::hosts::{Host, Hosts};
 
+const SIGKILL: u32 = 9;
 /// How long `run` tries to attach again.
 const REATTACH_FOR: Duration = Duration::from_secs(60);
 const REATTACH_PAUSE: Duration = Duration::from_millis(200);
@@ -175,7 +175,7 @@ impl Session {
             let ended = tokio::select! {
                 ended = print_output(&mut reader, &mut offsets) => ended,
                 // The reader reports a failed connection.
-                Ok(never) = send_input(&mut inputs, &mut sent, &mut writer) => match never {},
+                Ok(error) = send_input(&mut inputs, &mut sent, &mut writer) => Err(error.into()),
             };
             offsets.stdin = sent.bytes;
             let broken = match ended {
@@ -236,14 +236,22 @@ async fn print_output(
     Ok(None)
 }
 
+/// Returns only if the connection or standard input has failed.
 async fn send_input(
-    inputs: &mut mpsc::Receiver<ClientFrame>,
+    inputs: &mut mpsc::Receiver<io::Result<ClientFrame>>,
     sent: &mut SentInput,
     writer: &mut FrameWriter,
-) -> io::Result<Infallible> {
+) -> io::Result<Ended> {
     sent.resume(writer).await?;
     while let Some(frame) = inputs.recv().await {
-        sent.send(writer, &frame).await?;
+        match frame {
+            Ok(frame) => sent.send(writer, &frame).await?,
+            Err(error) => {
+                // Otherwise the job could take the disconnect for the end of its input.
+                drop(writer.send(&ClientFrame::Signal(SIGKILL)).await);
+                return Ok(Ended(format!("cannot read standard input: {error}")));
+            }
+        }
     }
     std::future::pending().await
 }
@@ -282,16 +290,22 @@ fn print(stream: Stream, bytes: &[u8], split: bool) -> Result<(), Ended> {
 }
 
 /// Standard input, the terminal's size and signals as frames.
-fn inputs() -> anyhow::Result<mpsc::Receiver<ClientFrame>> {
+fn inputs() -> anyhow::Result<mpsc::Receiver<io::Result<ClientFrame>>> {
     let (sender, receiver) = mpsc::channel(INPUT_QUEUE);
     let tasks = kit_tasks::Tasks::root("run");
     let stdin = sender.clone();
     tasks.spawn("stdin", async move {
         let mut input = tokio::io::stdin();
         let mut chunk = vec![0; 16 * 1024];
-        while let Ok(count) = input.read(&mut chunk).await {
+        loop {
+            let count = match input.read(&mut chunk).await {
+                Ok(count) => count,
+                // The job gets the SIGHUP of a closed terminal.
+                Err(_) if io::stdin().is_terminal() => return,
+                Err(error) => return drop(stdin.send(Err(error)).await),
+            };
             let sent =
-                stdin.send(ClientFrame::Stdin(Bytes::copy_from_slice(&chunk[..count]))).await;
+                stdin.send(Ok(ClientFrame::Stdin(Bytes::copy_from_slice(&chunk[..count])))).await;
             if count == 0 || sent.is_err() {
                 return;
             }
@@ -303,7 +317,7 @@ fn inputs() -> anyhow::Result<mpsc::Receiver<ClientFrame>> {
         let (mut signals, sender) = (signal(kind)?, sender.clone());
         tasks.spawn("signals", async move {
             while signals.recv().await.is_some() {
-                if sender.send(ClientFrame::Signal(number)).await.is_err() {
+                if sender.send(Ok(ClientFrame::Signal(number))).await.is_err() {
                     return;
                 }
             }
@@ -313,7 +327,7 @@ fn inputs() -> anyhow::Result<mpsc::Receiver<ClientFrame>> {
     tasks.spawn("window", async move {
         while changes.recv().await.is_some() {
             let Some((height, width)) = kit_terminal::size() else { continue };
-            if sender.send(ClientFrame::Resize { height, width }).await.is_err() {
+            if sender.send(Ok(ClientFrame::Resize { height, width })).await.is_err() {
                 return;
             }
         }

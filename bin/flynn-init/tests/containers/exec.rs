@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
+use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 
@@ -64,6 +65,7 @@ impl Running {
         let mut command = self.try_start(args, false).unwrap();
         // A command that fails does not read all of it.
         let _ = command.1.pop().unwrap().write_all(input);
+        let _ = command.0.end_input();
         let (mut stdout, mut stderr) = (Vec::new(), String::new());
         command.1[0].read_to_end(&mut stdout).unwrap();
         command.1[1].read_to_string(&mut stderr).unwrap();
@@ -185,6 +187,22 @@ fn a_command_gets_input_signals_a_terminal_and_the_images_user() {
         assert!(refusal.contains(error), "{refusal}");
     }
     assert_eq!(running.exec_groups(), [] as [PathBuf; 0]);
+}
+
+#[test]
+fn a_command_reads_no_end_of_file_when_the_daemon_exits() {
+    let running = Running::new(|_| {});
+    let mut command = running.start_waiting(&["jobprobe", "wait"]);
+    let writer = command.1.pop().unwrap();
+    let mut reader = File::open(format!("/proc/self/fd/{}", writer.as_raw_fd())).unwrap();
+    rustix::io::ioctl_fionbio(&reader, true).unwrap();
+    // The monitor has handled the command's start once it forwards a signal.
+    let status = format!("/proc/{}/status", members(&running.exec_groups()[0], 1));
+    command.0.signal(libc::SIGSTOP).unwrap();
+    eventually("the command stops", || fs::read_to_string(&status).unwrap().contains("(stopped)"));
+    drop(writer);
+    assert_eq!(reader.read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    command.0.close().unwrap();
 }
 
 #[test]

@@ -231,7 +231,7 @@ pub(super) struct Input {
     reader: ReadHalf<Upgraded>,
     buffer: BytesMut,
     closed: bool,
-    pipe: Pipe,
+    pub(super) pipe: Pipe,
 }
 
 impl Input {
@@ -265,11 +265,6 @@ impl Input {
     /// Whether the client closed the connection, as opposed to having sent an invalid frame.
     pub(super) fn is_closed(&self) -> bool {
         self.closed
-    }
-
-    /// Whether the client disconnected in the middle of the job's standard input.
-    pub(super) fn is_truncated(&self) -> bool {
-        self.closed && self.pipe == Pipe::Partial
     }
 
     /// Waits for `wait`; false when the client disconnects first. Frames that it sends meanwhile

@@ -6,7 +6,7 @@ use std::io;
 
 use host_api::AttachFlags;
 use host_api::frame::ClientFrame;
-use host_container::protocol::{ClientFrame as SupervisorInput, Order};
+use host_container::protocol::Order;
 
 use super::attach::{Attach, Input, Output};
 use super::direct_output::DirectOutput;
@@ -88,9 +88,8 @@ impl Attach {
                 break;
             }
         }
-        if takes_stdin && !input.is_truncated() {
-            // The job may have ended.
-            drop(writer.send(&SupervisorInput::StdinEnd).await);
+        if takes_stdin {
+            self.end_pipe(&mut input.pipe, writer).await;
         }
     }
 

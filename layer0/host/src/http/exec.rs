@@ -35,7 +35,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// client could lose that frame.
 const LINGER: Duration = Duration::from_secs(30);
 const TERMINAL_EOF: &[u8] = &[4];
-const QUEUED_SIGNALS: usize = 16;
+const QUEUED_CONTROLS: usize = 16;
+
+/// A client's request to the command's monitor.
+enum Control {
+    Signal(i32),
+    EndInput,
+}
 
 pub(super) async fn exec(
     State(host): State<Arc<Host>>,
@@ -125,11 +131,11 @@ impl Session<'_> {
         let Streams { stdout, stderr, stdin } = Streams::open(streams, wanted.tty)?;
         resize(&stdin, wanted.height, wanted.width);
         self.stdin = Some(stdin);
-        let (signal_sender, signals) = mpsc::channel(QUEUED_SIGNALS);
+        let (control_sender, controls) = mpsc::channel(QUEUED_CONTROLS);
         let (exit_sender, exited) = watch::channel(false);
         let outputs = async {
             let status = async {
-                let status = wait(&mut self.exec, signals).await;
+                let status = wait(&mut self.exec, controls).await;
                 exit_sender.send_replace(true);
                 Ok(status)
             };
@@ -145,7 +151,7 @@ impl Session<'_> {
         };
         let status = tokio::select! {
             both = async { tokio::try_join!(outputs, keep_alive(&output, stop)) } => both?.0,
-            () = pass_input(&mut input, &mut self.stdin, wanted.tty, signal_sender) => {
+            () = pass_input(&mut input, &mut self.stdin, wanted.tty, control_sender) => {
                 return Err(io::ErrorKind::ConnectionAborted.into());
             }
         };
@@ -196,8 +202,8 @@ impl Streams {
     }
 }
 
-/// Forwards signals until the command has exited.
-async fn wait(exec: &mut Exec, mut signals: mpsc::Receiver<i32>) -> io::Result<i32> {
+/// Forwards requests to the monitor until the command has exited.
+async fn wait(exec: &mut Exec, mut controls: mpsc::Receiver<Control>) -> io::Result<i32> {
     let channel = runner::watched(std::os::fd::AsFd::as_fd(exec).try_clone_to_owned()?)?;
     loop {
         tokio::select! {
@@ -207,7 +213,10 @@ async fn wait(exec: &mut Exec, mut signals: mpsc::Receiver<i32>) -> io::Result<i
                 }
             }
             // The command may have exited meanwhile.
-            Some(signal) = signals.recv() => drop(exec.signal(signal)),
+            Some(control) = controls.recv() => drop(match control {
+                Control::Signal(signal) => exec.signal(signal),
+                Control::EndInput => exec.end_input(),
+            }),
         }
     }
 }
@@ -249,12 +258,17 @@ async fn pass_input(
     input: &mut Input,
     stdin: &mut Option<Sender>,
     tty: bool,
-    signals: mpsc::Sender<i32>,
+    controls: mpsc::Sender<Control>,
 ) {
     while let Some(frame) = input.next_frame().await {
         match (frame, &mut *stdin) {
-            (ClientFrame::Signal(number), _) => drop(signals.send(number.cast_signed()).await),
-            (ClientFrame::Stdin(bytes), Some(_)) if bytes.is_empty() && !tty => *stdin = None,
+            (ClientFrame::Signal(number), _) => {
+                drop(controls.send(Control::Signal(number.cast_signed())).await);
+            }
+            (ClientFrame::Stdin(bytes), Some(_)) if bytes.is_empty() && !tty => {
+                *stdin = None;
+                drop(controls.send(Control::EndInput).await);
+            }
             (ClientFrame::Stdin(bytes), Some(pipe)) => {
                 drop(pipe.write_all(if bytes.is_empty() { TERMINAL_EOF } else { &bytes }).await);
             }

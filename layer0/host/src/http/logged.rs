@@ -118,9 +118,8 @@ impl Attach {
                 break;
             }
         }
-        if let Some(writer) = stdin.as_mut().filter(|_| !input.is_truncated()) {
-            // The job may have ended.
-            drop(writer.send(&SupervisorInput::StdinEnd).await);
+        if let Some(writer) = &mut stdin {
+            self.end_pipe(&mut input.pipe, writer).await;
         }
     }
 

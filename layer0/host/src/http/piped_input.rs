@@ -2,10 +2,10 @@
 
 use host_api::frame::ClientFrame;
 use host_api::{AttachFlags, Job, UPLOAD_COMMAND};
-use host_container::protocol::{Notice, SupervisorFrame};
+use host_container::protocol::{ClientFrame as SupervisorInput, Notice, SupervisorFrame};
 
 use super::attach::Attach;
-use crate::supervisor::Supervisor;
+use crate::supervisor::{FrameWriter, Supervisor};
 
 /// Programs write to a pipe in larger blocks.
 const MAX_TYPED: u64 = 1024;
@@ -61,6 +61,17 @@ impl Attach {
         // An upload detects a truncated archive itself, and then removes its temporary file.
         let is_upload = job.config.args.first().is_some_and(|program| program == UPLOAD_COMMAND);
         Ok(if is_upload { Pipe::Closed } else { Pipe::with_lines(sent) })
+    }
+
+    /// Ends the input of a client that has disconnected, or whose last frame was rejected.
+    pub(super) async fn end_pipe(&self, pipe: &mut Pipe, writer: &mut FrameWriter) {
+        if *pipe == Pipe::Partial {
+            self.kill_for_lost_input().await;
+            *pipe = Pipe::Closed;
+        } else {
+            // The job may have exited.
+            drop(writer.send(&SupervisorInput::StdinEnd).await);
+        }
     }
 
     /// Handles the loss of the client. `was_closed` tells whether the job has been sent an end of file for typed input.

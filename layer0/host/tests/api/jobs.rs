@@ -204,6 +204,30 @@ async fn a_job_whose_input_was_lost_is_killed() {
 }
 
 #[tokio::test]
+async fn a_rejected_frame_in_the_middle_of_the_input_kills_the_job() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let (signal, resize) =
+        (ClientFrame::Signal(u32::MAX), ClientFrame::Resize { height: 1, width: 1 });
+    let cases = [(true, &signal), (false, &signal), (false, &resize)];
+    for (number, (disable_log, rejected)) in cases.into_iter().enumerate() {
+        let mut job = machine.job(&format!("host1-rejected{number}"), &["read", ""]).await;
+        (job.config.stdin, job.config.disable_log) = (true, disable_log);
+        let request = AttachReq::new(&job.id, ALL | AttachFlags::STDIN);
+        let mut attached = host.client.attach(&request).await.unwrap();
+        assert_eq!(attached.greeting().await.unwrap(), Greeting::Waiting);
+        host.client.add_job(&job).await.unwrap();
+        let (mut reader, mut writer) = attached.established().await.unwrap().split();
+        writer.send(&ClientFrame::Stdin("DELETE".into())).await.unwrap();
+        machine.supervisors.meet().await;
+        writer.send(rejected).await.unwrap();
+        while let Ok(Some(_)) = reader.next_frame().await {}
+        assert_eq!(host.client.job(&job.id).await.unwrap().exit_status, Some(137), "case {number}");
+    }
+    host.stop().await;
+}
+
+#[tokio::test]
 async fn a_job_starts_if_the_daemon_exited_between_its_socket_and_its_supervisor() {
     let machine = Machine::new();
     let host = machine.start().await;

@@ -66,6 +66,12 @@ async fn run_service(page: &Page, nodes: &[Node]) -> anyhow::Result<String> {
     let dial = "flynn-host run --image docker-archive:tools.tar dial web.discoverd:80";
     page.until_output(&nodes[0], dial, |output| output.trim() == "web.discoverd:80 open").await?;
 
+    let mut server = nodes[0].operator(&["run", "--image", &page.image])?;
+    let failed = server.stdin(std::fs::File::open("/")?).output()?;
+    let is_reported =
+        String::from_utf8_lossy(&failed.stderr).contains("cannot read standard input");
+    ensure!(is_reported && !failed.status.success(), "{failed:?}");
+
     let absent = ["run", "-d", "--restart", "--workdir", "/bin/test-apps", "--image", &page.image];
     let failed = nodes[0].operator(&absent)?.output()?;
     ensure!(String::from_utf8_lossy(&failed.stderr).contains("did not start"), "{failed:?}");

@@ -45,6 +45,7 @@ enum ToMonitor {
     Start(Box<ExecSpec>),
     /// For the command's process group.
     Signal(i32),
+    EndInput,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -101,6 +102,12 @@ impl Exec {
     /// Sends a signal to the command's process group, without blocking.
     pub fn signal(&self, signal: i32) -> io::Result<()> {
         self.channel.send_now(&ToMonitor::Signal(signal))
+    }
+
+    /// Closes the monitor's copy of the stdin pipe, without blocking. That copy keeps the command from reading an end of
+    /// file when the daemon exits.
+    pub fn end_input(&self) -> io::Result<()> {
+        self.channel.send_now(&ToMonitor::EndInput)
     }
 
     /// The exit status; `WouldBlock` while the command runs.

@@ -69,9 +69,11 @@ fn run(spec: &ExecSpec, daemon: &mut Channel) -> Result<i32, String> {
     };
     // As for the job itself, the daemon reports a failure.
     let _ = crate::apparmor::enter();
+    // It stays open until the command is killed, unless the client ends the input.
+    let mut stdin = None;
     let status = spawn(spec, &target, &job, &group)
         .map_err(report)
-        .and_then(|child| watch(daemon, child, &signals, slot));
+        .and_then(|child| watch(daemon, child, &signals, slot, &mut stdin));
     // What remains after a failure is removed with the job.
     let _ = group.kill();
     while rustix::process::wait(WaitOptions::empty()).is_ok() {}
@@ -126,6 +128,7 @@ fn watch(
     child: Channel,
     signals: &OwnedFd,
     slot: u32,
+    stdin: &mut Option<OwnedFd>,
 ) -> Result<i32, String> {
     let (mut child, mut command) = (Some(child), None);
     let (mut exits, mut kill_at) = (Vec::new(), None::<Instant>);
@@ -156,8 +159,10 @@ fn watch(
                 // The channel closes when the command is executed.
                 Err(_) if command.is_some() => {
                     let streams = channel.take_descriptors();
-                    let streams: Vec<_> = streams.iter().map(AsFd::as_fd).collect();
-                    is_abandoned |= daemon.send(&FromMonitor::Running { slot }, &streams).is_err();
+                    let fds: Vec<_> = streams.iter().map(AsFd::as_fd).collect();
+                    is_abandoned |= daemon.send(&FromMonitor::Running { slot }, &fds).is_err();
+                    // It follows stdout and stderr. A terminal has only its master.
+                    *stdin = streams.into_iter().nth(2);
                     child = None;
                 }
                 Err(_) => return Err("the command was killed before it started".to_owned()),
@@ -173,6 +178,7 @@ fn watch(
         while kill_at.is_none() && !is_abandoned {
             match daemon.receive_now() {
                 Ok(Some(ToMonitor::Signal(signal))) => send(signal),
+                Ok(Some(ToMonitor::EndInput)) => *stdin = None,
                 Ok(None | Some(ToMonitor::Start(_))) => break,
                 Err(_) => is_abandoned = true,
             }

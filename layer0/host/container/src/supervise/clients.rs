@@ -2,6 +2,7 @@
 //! blocks.
 
 use std::io::{self, Read, Write};
+use std::net::Shutdown;
 use std::os::fd::AsFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::{Duration, Instant};
@@ -342,8 +343,10 @@ impl Client {
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
+                // The socket may still have input, which is followed by an end of file.
                 Err(_) => {
-                    self.hung_up = true;
+                    self.hung_up |= self.stream.shutdown(Shutdown::Both).is_err();
+                    self.follows.clear();
                     break;
                 }
             }
@@ -382,6 +385,26 @@ mod tests {
             }
             assert_eq!(clients.len(), remaining);
         }
+    }
+
+    #[test]
+    fn input_is_read_to_its_end_after_output_has_failed() {
+        let dir = tempfile::tempdir().unwrap();
+        let create = |stream| Spool::create(dir.path(), stream, kit_units::Bytes(1 << 20)).unwrap();
+        let mut spools = Stream::ALL.map(create);
+        spools[0].append(b"output");
+        let (ours, mut theirs) = UnixStream::pair().unwrap();
+        theirs.write_all(&ClientFrame::StdinEnd.encode()).unwrap();
+        theirs.shutdown(Shutdown::Both).unwrap();
+        let mut clients = Clients::new(true);
+        clients.all.push(Client::new(ours, Instant::now()));
+        clients.all[0].follow([Some(0), None, None], &spools);
+        clients.pump(&spools, [false; 3], u64::MAX, true, Instant::now());
+        let client = clients.get(0).expect("its input is unread");
+        client.receive();
+        assert!(matches!(client.next_frame(true), Some(ClientFrame::StdinEnd)));
+        clients.pump(&spools, [false; 3], u64::MAX, true, Instant::now());
+        assert_eq!(clients.len(), 0);
     }
 
     /// Nothing else would wake the supervisor: it reads no more output while the client lags behind.
