@@ -230,6 +230,12 @@ fn describe(error: &ClientError) -> String {
     if matches!(error, ClientError::Status { status, .. } if matches!(status.as_u16(), 502 | 503)) {
         return format!("{text}\nhint: the controller may be restarting: try again");
     }
+    // The router needs as long as this client's timeout to notice that a controller's host is down.
+    if matches!(error, ClientError::Timeout { .. } | ClientError::Transport { .. }) {
+        return format!(
+            "{text}\nhint: the request may have taken effect: check that, then try again"
+        );
+    }
     text
 }
 

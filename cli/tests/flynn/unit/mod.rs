@@ -18,6 +18,7 @@ mod compose_git;
 mod database_servers;
 mod deploy_command;
 mod env_listing;
+mod error;
 mod export_image;
 mod git;
 mod image_archive;

@@ -13,9 +13,10 @@ use crate::several_hosts::recovery::{loads, stop};
 use crate::update::{import_with, update};
 
 /// The messages that report an outage. The last two are git's own words when the host that received its push is gone.
-const HINTS: [&str; 9] = [
+const HINTS: [&str; 10] = [
     "the database is not available, try again",
     "may be restarting: try again",
+    "may have taken effect: check that, then try again",
     "A platform component was unavailable: push again",
     "the connection to the job failed (push again)",
     "because the controller restarted: push again",
