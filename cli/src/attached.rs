@@ -139,6 +139,7 @@ async fn follow(
             None => &mut *context.streams.out,
         };
         let outputs = outputs(reader, stdout, context.streams.err, closed, progress);
+        let is_stdin = matches!(source, Source::Stdin);
         let inputs = input::pass(source, tty, &writer);
         let signals = signals.pass(&writer);
         tokio::select! {
@@ -147,7 +148,13 @@ async fn follow(
                 let message = "the job did not exit after SIGKILL".to_owned();
                 Err(Error::Ended { message, status: 128 + signal })
             }
-            source = inputs => Err(Error::io("could not read the input")(source)),
+            source = inputs => {
+                // Otherwise the job could take the disconnect for the end of its input.
+                if is_stdin {
+                    send(&writer, SIGKILL).await;
+                }
+                Err(Error::io("could not read the input")(source))
+            }
         }
     };
     drop(raw);

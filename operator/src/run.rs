@@ -297,11 +297,13 @@ fn inputs() -> anyhow::Result<mpsc::Receiver<io::Result<ClientFrame>>> {
     tasks.spawn("stdin", async move {
         let mut input = tokio::io::stdin();
         let mut chunk = vec![0; 16 * 1024];
+        // It is no longer recognized after a hangup.
+        let is_terminal = io::stdin().is_terminal();
         loop {
             let count = match input.read(&mut chunk).await {
                 Ok(count) => count,
                 // The job gets the SIGHUP of a closed terminal.
-                Err(_) if io::stdin().is_terminal() => return,
+                Err(_) if is_terminal => return,
                 Err(error) => return drop(stdin.send(Err(error)).await),
             };
             let sent =

@@ -60,6 +60,8 @@ async fn pipe(
     writer: &Mutex<FrameWriter>,
 ) -> Result<(), InputError> {
     let mut chunk = vec![0; CHUNK_SIZE];
+    // It is no longer recognized after a hangup.
+    let is_terminal = io::stdin().is_terminal();
     loop {
         let count = match source.read(&mut chunk).await {
             // On a Windows console, the standard library reports Ctrl-Z as the end of the input.
@@ -69,7 +71,7 @@ async fn pipe(
             }
             Ok(count) => count,
             // A closed terminal counts as EOF.
-            Err(_) if io::stdin().is_terminal() => 0,
+            Err(_) if is_terminal => 0,
             Err(error) => return Err(InputError::Source(error)),
         };
         send(Bytes::copy_from_slice(&chunk[..count]), writer).await?;

@@ -50,6 +50,16 @@ fn a_job_waits_until_it_is_resumed() {
 }
 
 #[test]
+fn a_job_can_be_killed_before_it_is_resumed() {
+    let mut job = Job::new(&["env"]).with(|spec| spec.resume_at_once = false);
+    let mut client = job.launch_and_connect();
+    until_state(&mut client, State::Ready);
+    client.call(Order::Signal { signal: libc::SIGKILL }, drop).unwrap().unwrap();
+    let exit = job.finish().exit;
+    assert_eq!((exit.started_at_unix_ns, exit.code), (None, None), "{exit:?}");
+}
+
+#[test]
 fn a_missing_program_has_the_usual_error_message() {
     let job = Job::new(&[]).with(|spec| spec.args = vec!["nothere".to_owned()]);
     let outcome = job.run();

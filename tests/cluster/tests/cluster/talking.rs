@@ -56,6 +56,7 @@ fn master_key(platform: &Platform) -> anyhow::Result<String> {
 fn log_follows_and_run_attaches_a_tty() {
     on_platform("talking1", async |platform| {
         platform.app(APP, &json!({"printer": {"args": [PROGRAM, "printer"]}})).await?;
+        unreadable_input_kills_the_job(&platform).await?;
         lines_are_followed(&platform).await?;
         a_followed_log_outlives_its_aggregator(&platform).await?;
         run_allocates_a_tty(&platform).await
@@ -114,6 +115,20 @@ async fn one_off_jobs_print_fail_and_are_logged(platform: &Platform) -> anyhow::
     })
     .await?;
     ensure!(log(platform, &["-j", &job, "-r", "-n", "1"])? == "line 2000\n");
+    Ok(())
+}
+
+/// After an end of file, the app's only job would exit with status 0.
+async fn unreadable_input_kills_the_job(platform: &Platform) -> anyhow::Result<()> {
+    let done = run(platform, &[PROGRAM, "cat"])?.stdin(std::fs::File::open("/")?).output()?;
+    ensure!(text(&done.stderr).contains("could not read the input"), "{done:?}");
+    let job = || -> anyhow::Result<serde_json::Value> {
+        let jobs = platform.flynn(&["-a", APP, "ps", "-a", "--json"])?;
+        Ok(serde_json::from_str::<serde_json::Value>(&jobs)?[0].clone())
+    };
+    let is_down = async || job().is_ok_and(|job| job["state"] == "down");
+    until("the job is down", is_down).await.with_context(|| format!("{:?}", job()))?;
+    ensure!(job()?["exit_status"] != 0, "{}", job()?);
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use super::{DEREGISTER_TIMEOUT, Supervisor};
-use crate::protocol::{ClientFrame, Notice, Order, Request, Stream};
+use crate::protocol::{ClientFrame, Notice, Order, Request, State, Stream};
 
 impl Supervisor {
     /// Carries out the orders that clients have sent.
@@ -47,7 +47,7 @@ impl Supervisor {
                 if !(1..=64).contains(&signal) {
                     return Err(format!("invalid signal {signal}"));
                 }
-                if self.is_starting() {
+                if self.is_starting() || (signal == libc::SIGKILL && self.state < State::Running) {
                     self.held_signal = Some((signal, now));
                 } else if signal != libc::SIGKILL
                     && self.held_signal.is_none()
