@@ -5,6 +5,7 @@
 mod disk;
 pub(crate) mod moves;
 mod pack;
+pub(crate) mod reservations;
 mod resize;
 pub(crate) mod snapshots;
 mod transfer;

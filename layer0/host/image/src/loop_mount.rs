@@ -44,8 +44,10 @@ const ATTEMPTS: usize = 100;
 pub fn mount_file(image: &Path, place: &Path, kind: FileSystem) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(kind.is_written()).open(image)?;
     let (device, _open) = attach(&file, image, kind)?;
+    // Zeroing the inode tables would punch holes into the image. ext4 does not read their unused parts.
+    let options = (kind == FileSystem::Ext4).then_some(c"noinit_itable");
     // From now on the mount keeps the device, which disappears with it.
-    rustix::mount::mount(&device, place, kind.name(), kind.flags(), None)?;
+    rustix::mount::mount(&device, place, kind.name(), kind.flags(), options)?;
     Ok(())
 }
 

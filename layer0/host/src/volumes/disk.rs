@@ -15,6 +15,7 @@ use rustix::io::Errno;
 use rustix::mount::{MountFlags, UnmountFlags, mount_remount};
 
 use super::VolumeError;
+use crate::disk_reserve;
 
 /// How often a remount is tried, and the pause between two attempts.
 const REMOUNT_ATTEMPTS: usize = 500;
@@ -90,6 +91,19 @@ impl Disk {
         Ok(fs::metadata(&self.image)?.len())
     }
 
+    /// Allocates the holes of the image, unless the host would then be short of disk space.
+    pub(super) fn fill_holes(&self) -> Result<(), VolumeError> {
+        let metadata = fs::metadata(&self.image)?;
+        let missing = Bytes(metadata.len().saturating_sub(metadata.blocks() * 512));
+        if missing.0 == 0 {
+            return Ok(());
+        }
+        let image = File::options().write(true).open(&self.image)?;
+        let total = disk_reserve::space(&self.image).map_or(0, |(_, total)| total);
+        require_space(&image, missing, 2 * disk_reserve::reserve(total))?;
+        Ok(allocate_holes(&image)?)
+    }
+
     /// The layout of the mounted file system.
     pub(super) fn layout(&self) -> io::Result<Layout> {
         let disk = rustix::fs::statvfs(&self.mount_point)?;
@@ -136,7 +150,8 @@ impl Disk {
 
     /// Grows the mounted file system. Every step can be repeated.
     pub(super) fn grow_online(&self, size: Bytes) -> Result<(), VolumeError> {
-        extend(&File::options().write(true).open(&self.image)?, size)?;
+        let image = File::options().write(true).open(&self.image)?;
+        extend(&image, size)?;
         kit_atomic_file::unless_missing(fs::remove_file(&self.copy))?;
         let number = fs::metadata(&self.mount_point)?.dev();
         let (major, minor) = (rustix::fs::major(number), rustix::fs::minor(number));
@@ -144,6 +159,8 @@ impl Disk {
         let device = Path::new("/dev").join(entry.file_name().unwrap_or_default());
         run(Command::new("losetup").arg("--set-capacity").arg(&device).stdin(Stdio::null()), &[0])?;
         run(Command::new("resize2fs").arg(&device).arg(in_kib(size)).stdin(Stdio::null()), &[0])?;
+        // The kernel has zeroed the new inode tables.
+        allocate_holes(&image)?;
         Ok(rustix::fs::syncfs(File::open(&self.mount_point)?).map_err(io::Error::from)?)
     }
 
@@ -224,15 +241,20 @@ impl Disk {
 /// Makes an image at least `size` long, if the host's disk has the space.
 fn extend(image: &File, size: Bytes) -> Result<(), VolumeError> {
     let missing = Bytes(size.0.saturating_sub(image.metadata()?.len()));
-    let disk = rustix::fs::fstatvfs(image).map_err(io::Error::from)?;
-    let room = (disk.f_bavail * disk.f_frsize).saturating_sub(host_api::VOLUME_KEPT_FREE);
-    if missing.0 > room {
-        return Err(VolumeError::NoRoom { size: missing, room: Bytes::mib(room >> 20) });
-    }
+    require_space(image, missing, host_api::VOLUME_KEPT_FREE)?;
     if missing.0 > 0 {
         allocate(image, size)?;
     }
     Ok(image.sync_all()?)
+}
+
+fn require_space(image: &File, size: Bytes, kept_free: u64) -> Result<(), VolumeError> {
+    let disk = rustix::fs::fstatvfs(image).map_err(io::Error::from)?;
+    let available = (disk.f_bavail * disk.f_frsize).saturating_sub(kept_free);
+    if size.0 > available {
+        return Err(VolumeError::NoRoom { size, room: Bytes::mib(available >> 20) });
+    }
+    Ok(())
 }
 
 fn in_kib(size: Bytes) -> String {
@@ -246,6 +268,24 @@ fn run(command: &mut Command, successes: &[i32]) -> io::Result<()> {
     }
     let reason = String::from_utf8_lossy(&output.stderr);
     Err(io::Error::other(format!("{} failed: {}", command.get_program().display(), reason.trim())))
+}
+
+fn allocate_holes(image: &File) -> io::Result<()> {
+    // XFS needs free space for a call's whole range, also if it is allocated.
+    const CHUNK: u64 = 64 << 20;
+    let length = image.metadata()?.len();
+    for offset in (0..length.div_ceil(CHUNK)).map(|number| number * CHUNK) {
+        match rustix::fs::fallocate(
+            image,
+            FallocateFlags::KEEP_SIZE,
+            offset,
+            CHUNK.min(length - offset),
+        ) {
+            Err(Errno::OPNOTSUPP) => break,
+            other => other?,
+        }
+    }
+    Ok(())
 }
 
 /// Takes the size from the host's disk, as far as its file system can.
