@@ -5,16 +5,18 @@
 //! are also repeated after a broken connection.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::{Method, StatusCode, Uri};
 use kit_backoff::Backoff;
-use kit_http::{ClientError, ErrorCode, Request, encode_component};
+use kit_http::{ClientError, ErrorCode, EventStream, Request, encode_component};
 use kit_tasks::Tasks;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use crate::failback::Detour;
 use crate::{
     ExternalStore, Heartbeat, Instance, InstanceId, LastIndex, LeaderChange, Leaders, RaftLeader,
     RaftMember, Rebuild, Servers, ServiceConfig, ServiceMeta, Watch,
@@ -65,12 +67,14 @@ impl DiscoverdError {
 #[derive(Clone, Debug)]
 pub struct Client {
     http: kit_http::Client,
+    first_server: Arc<Uri>,
 }
 
 impl Client {
     pub fn new(servers: &Servers) -> Result<Self, DiscoverdError> {
         let http = kit_http::Client::builder_any(servers.urls().iter().cloned());
-        Ok(Self { http: http.request_timeout(REQUEST_TIMEOUT).build()? })
+        let http = http.request_timeout(REQUEST_TIMEOUT).build()?;
+        Ok(Self { first_server: Arc::new(http.base().clone()), http })
     }
 
     /// A client of the servers in the variable `DISCOVERD`.
@@ -222,8 +226,14 @@ impl Client {
     }
 
     /// Opens one event stream of a service.
-    pub(crate) async fn open(&self, service: &str) -> Result<kit_http::EventStream, ClientError> {
-        self.http.events(&path(service, ""), None).await
+    pub(crate) async fn open(
+        &self,
+        service: &str,
+    ) -> Result<(EventStream, Option<Detour>), ClientError> {
+        let path = path(service, "");
+        let stream = self.http.events(&path, None).await?;
+        let (first, current) = (Uri::clone(&self.first_server), self.http.base().clone());
+        Ok((stream, (current != first).then_some(Detour { first, current, path })))
     }
 
     /// Whether a server answers.

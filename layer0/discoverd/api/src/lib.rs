@@ -6,6 +6,7 @@
 
 mod client;
 mod event;
+mod failback;
 mod heartbeat;
 mod instance;
 mod leaders;
@@ -35,3 +36,8 @@ pub use store::{
     StoreProblemKind,
 };
 pub use watch::Watch;
+
+/// The response header with the index of the last change that the server has applied.
+pub const INDEX_HEADER: http::HeaderName = http::HeaderName::from_static("discoverd-index");
+/// The response header with the seconds since the server was last known to be up to date, or `unknown`. The leader omits it.
+pub const AGE_HEADER: http::HeaderName = http::HeaderName::from_static("discoverd-age");

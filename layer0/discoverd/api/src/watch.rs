@@ -7,6 +7,7 @@ use kit_backoff::Backoff;
 use kit_http::EventStream;
 use tokio::time::Instant;
 
+use crate::failback::Failback;
 use crate::{Client, Event, EventKind, Instance, InstanceId, ServiceMeta};
 
 /// The shortest and the longest delay before a reconnection.
@@ -20,6 +21,8 @@ pub struct Watch {
     client: Client,
     service: String,
     stream: Option<EventStream>,
+    /// Present while the stream is not from the first server.
+    failback: Option<Failback>,
     backoff: Backoff,
     /// When the next connection is due. It outlives a dropped future, or a busy caller would never reconnect.
     retry_at: Option<Instant>,
@@ -32,7 +35,16 @@ impl Watch {
         let backoff = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX, rand::random());
         let (service, view, pending) =
             (service.to_owned(), ServiceView::default(), VecDeque::new());
-        Self { client, service, stream: None, backoff, retry_at: None, view, pending }
+        Self {
+            client,
+            service,
+            stream: None,
+            failback: None,
+            backoff,
+            retry_at: None,
+            view,
+            pending,
+        }
     }
 
     /// Name of the watched service.
@@ -50,8 +62,17 @@ impl Watch {
                 self.connect().await;
                 continue;
             };
-            match stream.next_json::<Event>().await {
+            let received = tokio::select! {
+                received = stream.next_json::<Event>() => received,
+                Some(stream) = async { Some(self.failback.as_mut()?.stream().await) } => {
+                    (self.stream, self.failback) = (Some(stream), None);
+                    self.view.reconnected();
+                    continue;
+                }
+            };
+            match received {
                 Some(Ok(event)) => {
+                    self.failback.iter_mut().for_each(Failback::restart);
                     self.backoff.reset();
                     self.view.apply(event, &mut self.pending);
                 }
@@ -81,8 +102,8 @@ impl Watch {
         let opened = self.client.open(&self.service).await;
         self.retry_at = None;
         match opened {
-            Ok(stream) => {
-                self.stream = Some(stream);
+            Ok((stream, detour)) => {
+                (self.stream, self.failback) = (Some(stream), detour.map(Failback::new));
                 self.view.reconnected();
             }
             Err(error) => {

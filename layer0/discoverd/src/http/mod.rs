@@ -16,6 +16,7 @@ use axum::extract::{Request, State as Shared};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
+use discoverd_api::{AGE_HEADER, INDEX_HEADER};
 use http::{HeaderName, HeaderValue};
 use kit_http::{ApiError, BodyLimit, Status, sse};
 use kit_tasks::Tasks;
@@ -30,8 +31,6 @@ use crate::state::State;
 const BODY: usize = 1 << 20;
 
 const PEERS: HeaderName = HeaderName::from_static("discoverd-peers");
-const INDEX: HeaderName = HeaderName::from_static("discoverd-index");
-const AGE: HeaderName = HeaderName::from_static("discoverd-age");
 
 /// The state that handlers share.
 #[derive(Debug)]
@@ -122,11 +121,11 @@ async fn wrap(Shared(context): Shared<Arc<Context>>, mut request: Request, next:
         next.run(request).await
     };
     let headers = response.headers_mut();
-    headers.insert(INDEX, HeaderValue::from(index.0));
+    headers.insert(INDEX_HEADER, HeaderValue::from(index.0));
     match age {
         Age::Present => None,
-        Age::Past(silent) => headers.insert(AGE, HeaderValue::from(silent.as_secs())),
-        Age::Unknown => headers.insert(AGE, HeaderValue::from_static("unknown")),
+        Age::Past(silent) => headers.insert(AGE_HEADER, HeaderValue::from(silent.as_secs())),
+        Age::Unknown => headers.insert(AGE_HEADER, HeaderValue::from_static("unknown")),
     };
     if let Ok(peers) = HeaderValue::try_from(peers) {
         headers.insert(PEERS, peers);

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use discoverd_api::{EventKind, Instance, ServiceConfig};
+use discoverd_api::{Client, EventKind, Instance, Servers, ServiceConfig};
 
 use crate::support::{ManualClock, instance, until, with_timeout};
 use crate::test_cluster::{N, TestCluster};
@@ -199,4 +199,42 @@ async fn a_paused_leader_is_replaced_and_follows_once_it_resumes() {
         .await;
     assert_eq!(put(&cluster, next, &instance(3)).await, 200);
     all_equal(&cluster, 3).await;
+}
+
+/// A watch that stayed on another host would miss that host's failure until its stream times out.
+#[tokio::test]
+async fn a_watch_returns_to_its_first_server_once_that_has_caught_up() {
+    let mut cluster = TestCluster::of(3);
+    // No instance expires.
+    cluster.clock = Arc::new(ManualClock::default());
+    for n in 1..=3 {
+        cluster.start(n).await;
+    }
+    let leader = cluster.leader().await;
+    let [first, second] = others(&cluster, leader)[..] else { panic!("not three servers") };
+    cluster.client(leader).add_service("web", ServiceConfig::default()).await.unwrap();
+    cluster.kill(first);
+    cluster.client(leader).put_instance("web", &instance(1)).await.unwrap();
+    all_equal(&cluster, 1).await;
+    let servers = Servers::parse(&format!("{},{}", cluster.addr(first), cluster.addr(second)));
+    let mut watch = Client::new(&servers).unwrap().watch("web");
+    while with_timeout("the first list", watch.next()).await.kind != EventKind::Current {}
+
+    cluster.isolate(first);
+    cluster.start(first).await;
+    // The future is dropped repeatedly, as by a caller that also waits for other events.
+    let mut next = async || loop {
+        if let Ok(event) = tokio::time::timeout(Duration::from_millis(50), watch.next()).await {
+            break event.kind;
+        }
+    };
+    let outdated = tokio::time::timeout(Duration::from_secs(4), next()).await;
+    assert!(outdated.is_err(), "{outdated:?}");
+
+    cluster.heal();
+    assert_eq!(with_timeout("the return", next()).await, EventKind::Current);
+    cluster.isolate(second);
+    let leader = cluster.leader_of(&[first, leader]).await;
+    cluster.client(leader).put_instance("web", &instance(2)).await.unwrap();
+    assert_eq!(with_timeout("the next event", next()).await, EventKind::Up);
 }
