@@ -56,14 +56,22 @@ impl DataDirectory {
         self.path.join(REPLICA_FILE).exists()
     }
 
+    /// Whether the data was copied or rewound, and no server has started with it since.
+    pub(crate) fn has_backup_label(&self) -> bool {
+        self.path.join("backup_label").exists()
+    }
+
+    /// Whether the last server was shut down cleanly, as a primary or as a replica.
+    pub(crate) fn was_shut_down(&self) -> Result<bool, ServerError> {
+        let path = self.path.join("global/pg_control");
+        let control = fs::read(&path).map_err(file_error("read", &path))?;
+        // `ControlFileData.state` in pg_control.h: DB_SHUTDOWNED or DB_SHUTDOWNED_IN_RECOVERY.
+        Ok([1_u32, 2].iter().any(|state| control.get(16..20) == Some(&state.to_ne_bytes()[..])))
+    }
+
     /// Makes the next start that of a replica.
     pub(crate) fn become_replica(&self) -> Result<(), ServerError> {
         self.write(REPLICA_FILE, "")
-    }
-
-    /// Makes the next start that of a primary. The server itself does this on a promotion.
-    pub(crate) fn become_primary(&self) -> Result<(), ServerError> {
-        remove_if_there(&self.path.join(REPLICA_FILE))
     }
 
     /// Notes that the data is about to be changed file by file, so that no server starts with half of it.

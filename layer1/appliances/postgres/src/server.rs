@@ -121,6 +121,8 @@ pub enum ServerError {
     /// The certificate for encrypted connections cannot be created.
     #[error("cannot create the certificate of the server")]
     Certificate(#[source] kit_tls::TlsError),
+    #[error("the replica was not shut down cleanly")]
+    CrashedReplica,
     /// One of PostgreSQL's programs failed.
     #[error("{program} failed ({status}): {stderr}")]
     Failed {

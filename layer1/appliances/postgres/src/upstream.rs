@@ -91,13 +91,17 @@ impl Upstream {
         installation: Installation,
         data: &DataDirectory,
     ) -> Result<(), ServerError> {
-        // It recovers data that was not shut down cleanly, which the server refuses for a replica.
-        data.become_primary()?;
+        // pg_rewind would recover the data as a primary's, which adds a checkpoint to the log. It compares only timelines,
+        // so it may not undo that, and the replica could then never follow again.
+        if (data.is_replica() || data.has_backup_label()) && !data.was_shut_down()? {
+            return Err(ServerError::CrashedReplica);
+        }
         data.note_incomplete()?;
         let source = format!("--source-server={}", self.conninfo_with(&[("dbname", "postgres")]));
         let rewind = installation.command("pg_rewind", data.account()).args([&source]);
         let rewind = rewind.args(["--no-sync", "--target-pgdata"]).args([data.path()]);
         rewind.env("PGPASSWORD", &self.password.0).run().await?;
+        data.become_replica()?;
         sync(data.path()).await?;
         data.note_complete()
     }

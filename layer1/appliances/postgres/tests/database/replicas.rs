@@ -98,3 +98,38 @@ async fn a_replica_with_a_backlog_keeps_its_data_and_only_unused_slots_are_dropp
     primary.stop().await;
     subject.tasks.shutdown(TIMEOUT).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_crashed_replica_follows_again_after_failed_starts() {
+    let subject = Subject::new();
+    let (mut primary, following) = start_primary(&subject).await;
+    let (mut replica, replica_at) = subject.server("two");
+    replica.follow(&following).await.unwrap();
+    until_following(&mut replica, true).await;
+    subject.kill(&replica_at);
+    replica.ended().await;
+    subject.write(&following.upstream, 1).await.unwrap();
+
+    // The server cannot create its socket, as on a full disk. The engine takes that for a forked log.
+    let sockets = subject.volume("two").path().join("socket");
+    mount("tmpfs", &sockets, "tmpfs", MountFlags::empty(), Some(c"nr_inodes=1")).unwrap();
+    let error = loop {
+        match replica.follow(&following).await {
+            Ok(()) => drop(tokio::time::timeout(TIMEOUT, replica.ended()).await.unwrap()),
+            Err(error) => break error,
+        }
+    };
+    unmount(&sockets, UnmountFlags::DETACH).unwrap();
+    assert!(matches!(error, PostgresError::Diverged), "{error}");
+
+    replica.follow(&following).await.unwrap();
+    let started = Instant::now();
+    while !subject.read(&replica_at).await.is_ok_and(|rows| rows == [1]) {
+        assert!(started.elapsed() < TIMEOUT, "the replica lacks the write");
+        replica.report().await.unwrap();
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    replica.stop().await;
+    primary.stop().await;
+    subject.tasks.shutdown(TIMEOUT).await;
+}
