@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::driver::Asked;
-use crate::engine::Position;
+use crate::engine::{Position, Report};
 use crate::server::Condition;
 use crate::state::Instances;
 
@@ -158,11 +158,25 @@ fn status_body(snapshot: Snapshot, command: &str) -> StatusBody {
         id,
         role: view.as_ref().map_or(Role::Unknown, |view| view.role).as_str().to_owned(),
         problem: condition.problem,
-        waiting: view.and_then(|view| view.waiting).map(|waiting| advice(&waiting, command)),
+        waiting: view.and_then(|view| waiting_for(&view, report.as_ref(), command)),
         state: stored,
         peers,
     };
     StatusBody { peer, database }
+}
+
+/// Clients show a peer as healthy unless it has a problem or waits. `report` is that of a server that responds.
+fn waiting_for(view: &View, report: Option<&Report>, command: &str) -> Option<String> {
+    if let Some(waiting) = &view.waiting {
+        return Some(advice(waiting, command));
+    }
+    let reason = match (view.role, report) {
+        (Role::Primary, None) => "is starting",
+        (Role::Sync | Role::Async(_), None) => "is starting or copying the data",
+        (Role::Sync | Role::Async(_), Some(report)) if !report.is_following => "is not replicating",
+        _ => return None,
+    };
+    Some(reason.to_owned())
 }
 
 /// `None` before the first decision.
@@ -194,6 +208,27 @@ mod tests {
             advice(&sirenia::Waiting::OtherPeer, "mysql")
                 .ends_with("`flynn mysql failover --alone`")
         );
+    }
+
+    #[test]
+    fn a_replica_is_healthy_only_while_it_follows() {
+        for (is_answering, is_following, waiting) in [
+            (false, false, Some("is starting or copying the data")),
+            (true, false, Some("is not replicating")),
+            (true, true, None),
+        ] {
+            let view = View {
+                role: Role::Async(0),
+                state: None,
+                peers: None,
+                configuration: None,
+                waiting: None,
+            };
+            let report = Some(Report { is_answering, is_following, ..Report::default() });
+            let condition = Condition { report, ..Condition::default() };
+            let snapshot = Snapshot { view: Some(view), condition, ..Snapshot::default() };
+            assert_eq!(status_body(snapshot, "pg").peer.waiting.as_deref(), waiting);
+        }
     }
 
     #[test]
