@@ -4,6 +4,7 @@ mod api;
 mod config;
 mod data;
 mod engine;
+mod gaps;
 mod node;
 mod process;
 mod rdb;

@@ -12,6 +12,8 @@ use appliance_provider::{Account, Secret};
 use kit_atomic_file::unless_missing;
 use kit_units::Bytes;
 
+use super::gaps;
+
 const MANIFEST: &str = "appendonly.aof.manifest";
 /// The free space that is left for rewrites and other jobs: a twentieth of the disk, and at most this.
 const MAX_RESERVE: Bytes = Bytes::mib(256);
@@ -74,9 +76,13 @@ impl Data {
 
     /// Whether only the reserve of the disk is left.
     pub(super) fn is_disk_full(&self) -> bool {
+        self.lacks_space_for(0)
+    }
+
+    pub(super) fn lacks_space_for(&self, bytes: u64) -> bool {
         rustix::fs::statvfs(&self.volume).is_ok_and(|disk| {
             let reserve = (disk.f_blocks * disk.f_frsize / 20).min(MAX_RESERVE.0);
-            disk.f_bavail * disk.f_frsize < reserve
+            disk.f_bavail * disk.f_frsize < reserve.saturating_add(bytes)
         })
     }
 
@@ -97,6 +103,35 @@ impl Data {
             }
         }
         Ok(())
+    }
+
+    /// Removes the [`gaps`] that a full disk has left. It reads all commands, and Valkey must not be running.
+    pub(super) fn remove_gaps(&self) -> io::Result<()> {
+        for name in self.current_files()?.iter().filter(|name| name.ends_with(".incr.aof")) {
+            let path = self.aof_directory().join(name);
+            if gaps::is_repairable(&path)? {
+                tracing::warn!(
+                    file = name,
+                    "removing the gaps that a full disk has left in the append-only file"
+                );
+                self.write_with(name, |file| gaps::copy_without_gaps(&path, file))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The size of the append-only file, including any gaps.
+    pub(super) fn size(&self) -> io::Result<u64> {
+        let size = |name| Ok(fs::metadata(self.aof_directory().join(name))?.len());
+        self.current_files()?.into_iter().map(size).sum()
+    }
+
+    /// The files that Valkey loads. The manifest also lists history files until they are removed.
+    fn current_files(&self) -> io::Result<Vec<String>> {
+        let manifest = fs::read_to_string(self.aof_directory().join(MANIFEST))?;
+        let lines = manifest.lines().filter(|line| !line.contains(" type h"));
+        let names = lines.filter_map(|line| line.strip_prefix("file ")?.split(' ').next());
+        Ok(names.filter(|name| !name.contains('/')).map(str::to_owned).collect())
     }
 
     /// Removes the file in which a replica received its copy, once the append-only file has the data.
@@ -141,9 +176,17 @@ impl Data {
     }
 
     fn write(&self, name: &str, text: &str) -> io::Result<()> {
+        self.write_with(name, |file| file.write_all(text.as_bytes()))
+    }
+
+    fn write_with(
+        &self,
+        name: &str,
+        write: impl FnOnce(&mut File) -> io::Result<()>,
+    ) -> io::Result<()> {
         kit_atomic_file::replace_with(&self.aof_directory().join(name), 0o600, |file| {
             std::os::unix::fs::fchown(&*file, Some(self.owner.uid), Some(self.owner.gid))?;
-            file.write_all(text.as_bytes())
+            write(file)
         })
     }
 

@@ -150,6 +150,8 @@ impl Node {
 
     /// Reports the server's state, and allows or refuses writes accordingly.
     pub(super) async fn report(&mut self) -> Result<Report, Error> {
+        // Read first, so that later writes cannot make it exceed the size that Valkey reports. A rewrite may remove a file.
+        let file_size = self.data.size().unwrap_or(0);
         let info = self.info().await?;
         if info.is_set("loading") {
             return Ok(Report::default());
@@ -183,16 +185,29 @@ impl Node {
         if newest >= self.followed_generation && info.is_set("aof_enabled") {
             report.position = Position(info.offset() + 1);
         }
+        if file_size > info.number("aof_current_size") {
+            self.rewrite_damaged_file(&info).await;
+        }
         Ok(report)
+    }
+
+    /// Replaces a file with [gaps](super::gaps). Another partial write would make Valkey truncate it within a command.
+    async fn rewrite_damaged_file(&mut self, info: &Info) {
+        let has_data = info.is_set("aof_enabled") && (!info.is_replica() || info.is_linked());
+        if has_data && is_rewritten(info) && !self.data.lacks_space_for(info.number("used_memory"))
+        {
+            let result = self.call(&["BGREWRITEAOF"]).await;
+            tracing::warn!(
+                ?result,
+                "rewriting the append-only file, which is larger than Valkey expects"
+            );
+        }
     }
 
     /// After a full copy, the append-only file has the old data until it has been rewritten.
     fn note_copy(&mut self, info: &Info, generation: u64) -> Result<(), Error> {
         self.server()?.linked_generation = generation;
-        let is_rewritten = !info.is_set("aof_rewrite_in_progress")
-            && !info.is_set("aof_rewrite_scheduled")
-            && info.text("aof_last_bgrewrite_status") == "ok";
-        if is_rewritten && self.copied_generation < generation {
+        if is_rewritten(info) && self.copied_generation < generation {
             self.data.set_copied_generation(generation).map_err(Error::Volume)?;
             self.copied_generation = generation;
         }
@@ -241,6 +256,10 @@ impl Node {
             match self.info().await {
                 Ok(info) if !info.is_set("loading") => return Ok(info),
                 Ok(_) | Err(Error::Command(CommandError::Io(_))) => {}
+                Err(error @ Error::Exited(_)) => {
+                    self.data.remove_gaps().map_err(Error::Volume)?;
+                    return Err(error);
+                }
                 Err(error) => return Err(error),
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -307,6 +326,13 @@ impl Node {
         }
         Ok(response?)
     }
+}
+
+/// Whether no rewrite of the append-only file is pending or has failed.
+fn is_rewritten(info: &Info) -> bool {
+    !info.is_set("aof_rewrite_in_progress")
+        && !info.is_set("aof_rewrite_scheduled")
+        && info.text("aof_last_bgrewrite_status") == "ok"
 }
 
 async fn connect_upstream(

@@ -68,3 +68,53 @@ async fn a_full_disk_or_full_memory_refuses_writes_and_keeps_the_data() {
     peer.stop();
     unmount(&volume, UnmountFlags::DETACH).unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partial_write_to_a_full_disk_does_not_prevent_the_next_start() {
+    let tasks = Tasks::root("test");
+    let discoverd = Discoverd::start(&tasks).await;
+    let call = async |command: &[&str]| discoverd.call(SERVICE, PASSWORD, command).await;
+    let mut peer = Peer::new(SERVICE, &discoverd.servers);
+    let volume = peer.config.volume.clone();
+    mount("tmpfs", &volume, "tmpfs", MountFlags::empty(), Some(c"size=20m")).unwrap();
+    peer.start();
+    let (ballast, value) = (volume.join("ballast"), "x".repeat(10_000));
+    // One partial write leaves a gap that a start can remove. A second one also cuts off a command.
+    for partial_writes in [1, 2] {
+        call(&["DEL", "list"]).await;
+        let (pid, mut admin) = (peer.pid().await, peer.admin().await.unwrap());
+        admin.call(&["BGREWRITEAOF"]).await.unwrap();
+        until_persistence(&peer, &["aof_rewrites:1", "aof_rewrite_in_progress:0"]).await;
+        admin.call(&["RPUSH", "list", "first"]).await.unwrap();
+        // The disk fills up before the driver can refuse writes.
+        let frozen = peer.freeze_driver();
+        for _ in 0..partial_writes {
+            std::fs::write(&ballast, vec![1; 20 << 20]).unwrap_err();
+            admin.call(&["RPUSH", "list", &value]).await.unwrap();
+            until_persistence(&peer, &["aof_last_write_status:err"]).await;
+            std::fs::remove_file(&ballast).unwrap();
+            until_persistence(&peer, &["aof_last_write_status:ok"]).await;
+        }
+        if partial_writes == 1 {
+            kill_process(pid, Signal::KILL).unwrap();
+            drop(frozen);
+        } else {
+            drop(frozen);
+            until_persistence(&peer, &["aof_rewrites:2", "aof_rewrite_in_progress:0"]).await;
+            kill_process(pid, Signal::KILL).unwrap();
+        }
+        assert_eq!(call(&["LLEN", "list"]).await, (1 + partial_writes).to_string());
+        assert_eq!(call(&["LINDEX", "list", "1"]).await, value);
+    }
+    peer.stop();
+    unmount(&volume, UnmountFlags::DETACH).unwrap();
+}
+
+async fn until_persistence(peer: &Peer, wanted: &[&str]) {
+    let mut admin = peer.admin().await.unwrap();
+    until(&wanted.join(" and "), async || {
+        let info = admin.call(&["INFO", "persistence"]).await.unwrap();
+        wanted.iter().all(|wanted| info.lines().any(|line| line == *wanted)).then_some(())
+    })
+    .await;
+}
