@@ -90,6 +90,7 @@ fn plan_round(random: &mut StdRng, apps: &[App]) -> Vec<Step> {
 
 /// An operation may fail only during a fault, and must then succeed when it is repeated.
 async fn run_step(cluster: &mut Cluster, apps: &mut [App], step: Step) -> anyhow::Result<()> {
+    let disk_before = Usage::measure(cluster)?.disk_mib;
     let (since, app) = (Instant::now(), &apps[step.app]);
     let command = app.start(cluster, step.operation)?;
     if let Some(fault) = step.fault {
@@ -127,6 +128,10 @@ async fn run_step(cluster: &mut Cluster, apps: &mut [App], step: Step) -> anyhow
             last.is_ok()
         });
         removed.await.with_context(|| format!("{last:?}"))?;
+        // Each of its volumes has 2 GB, and the scheduler destroys them some seconds later.
+        let is_freed =
+            async || Usage::measure(cluster).is_ok_and(|now| now.disk_mib < disk_before + 1536);
+        until("the old server's disk space is free", is_freed).await?;
     }
     Ok(())
 }

@@ -1,8 +1,8 @@
 //! Clients that add items to an example app all the time, and the record of what was acknowledged to them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -31,13 +31,21 @@ pub(super) fn post(app: &str, item: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn cause(error: &anyhow::Error) -> String {
+    match error.downcast_ref().map(std::io::Error::kind) {
+        Some(ErrorKind::WouldBlock | ErrorKind::TimedOut) => "timeout".to_owned(),
+        _ => error.to_string().lines().next().unwrap_or("empty response").to_owned(),
+    }
+}
+
 #[derive(Debug)]
 struct Request {
     item: String,
     /// The index of the client's host.
     host: usize,
     time: Range<Instant>,
-    is_acknowledged: bool,
+    /// The error is the status line of the response, or the reason why there was none.
+    result: Result<(), String>,
 }
 
 /// One client on each host. Dropping it stops them.
@@ -59,15 +67,10 @@ impl Writers {
             in_namespace(node.network()?, move || {
                 for number in 0_u64.. {
                     let (item, begun) = (format!("{host}-{number}"), Instant::now());
-                    let is_acknowledged = post(app, &item).is_ok();
+                    let result = post(app, &item).map_err(|error| cause(&error));
                     let Some(requests) = requests.upgrade() else { return };
                     let mut locked = requests.lock().unwrap();
-                    locked.push(Request {
-                        item,
-                        host,
-                        time: begun..Instant::now(),
-                        is_acknowledged,
-                    });
+                    locked.push(Request { item, host, time: begun..Instant::now(), result });
                     drop(locked);
                     std::thread::sleep(pause);
                 }
@@ -83,7 +86,7 @@ impl Writers {
     /// Waits until a write that begins from now on is acknowledged.
     pub(super) async fn until_written(&self) -> anyhow::Result<()> {
         let since = Instant::now();
-        let is_new = |request: &Request| request.is_acknowledged && request.time.start > since;
+        let is_new = |request: &Request| request.result.is_ok() && request.time.start > since;
         until("a write is acknowledged", async || self.requests().iter().rev().any(is_new)).await
     }
 
@@ -94,7 +97,7 @@ impl Writers {
         before: Instant,
     ) -> Vec<(String, Instant)> {
         let requests = self.requests();
-        let acknowledged = requests.iter().filter(|it| it.is_acknowledged && it.time.end < before);
+        let acknowledged = requests.iter().filter(|it| it.result.is_ok() && it.time.end < before);
         let lost = acknowledged.filter(|request| !stored.contains(&request.item));
         lost.map(|request| (request.item.clone(), request.time.end)).collect()
     }
@@ -103,11 +106,16 @@ impl Writers {
     pub(super) fn summary(&self, since: Instant, failed: Option<usize>) -> Summary {
         let requests = self.requests();
         let counted = requests.iter().filter(|it| it.time.end > since && Some(it.host) != failed);
-        let (acknowledged, errors): (Vec<_>, Vec<_>) = counted.partition(|it| it.is_acknowledged);
+        let (acknowledged, rest): (Vec<_>, Vec<_>) = counted.partition(|it| it.result.is_ok());
+        let mut errors = BTreeMap::<_, Vec<_>>::new();
+        for request in rest {
+            let cause = request.result.clone().unwrap_err();
+            errors.entry(cause).or_default().push(request.time.end - since);
+        }
         let times: Vec<_> =
             [since].into_iter().chain(acknowledged.iter().map(|it| it.time.end)).collect();
         let pause = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-        Summary { pause, written: acknowledged.len(), errors: errors.len() }
+        Summary { pause, written: acknowledged.len(), errors }
     }
 }
 
@@ -116,12 +124,18 @@ pub(super) struct Summary {
     /// The longest time between two acknowledged writes.
     pub(super) pause: Duration,
     written: usize,
-    errors: usize,
+    /// The times of the failures, by cause.
+    errors: BTreeMap<String, Vec<Duration>>,
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { pause, written, errors } = self;
-        write!(formatter, "longest pause {pause:.1?}, {written} writes, {errors} failed requests")
+        let failed = errors.values().flatten().count();
+        write!(formatter, "longest pause {pause:.1?}, {written} writes, {failed} failed requests")?;
+        errors.iter().try_for_each(|(cause, times)| {
+            let (count, first, last) = (times.len(), times[0], times[times.len() - 1]);
+            write!(formatter, " ({count} from {first:.0?} to {last:.0?}: {cause})")
+        })
     }
 }

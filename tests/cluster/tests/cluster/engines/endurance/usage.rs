@@ -12,7 +12,7 @@ pub(super) struct Usage {
     anonymous_kib: u64,
     descriptors: usize,
     mounts: usize,
-    disk_mib: u64,
+    pub(super) disk_mib: u64,
 }
 
 impl Usage {
