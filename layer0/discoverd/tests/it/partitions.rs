@@ -205,7 +205,7 @@ async fn a_paused_leader_is_replaced_and_follows_once_it_resumes() {
 #[tokio::test]
 async fn a_watch_returns_to_its_first_server_once_that_has_caught_up() {
     let mut cluster = TestCluster::of(3);
-    // No instance expires.
+    // The instances get no heartbeats, and would otherwise expire.
     cluster.clock = Arc::new(ManualClock::default());
     for n in 1..=3 {
         cluster.start(n).await;
