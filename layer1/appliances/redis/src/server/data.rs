@@ -110,6 +110,13 @@ impl Data {
         for name in self.current_files()?.iter().filter(|name| name.ends_with(".incr.aof")) {
             let path = self.aof_directory().join(name);
             if gaps::is_repairable(&path)? {
+                let size = Bytes(fs::metadata(&path)?.len());
+                if self.lacks_space_for(size.0) {
+                    let size = size.rounded();
+                    return Err(io::Error::other(format!(
+                        "repairing {name} needs {size} of disk space besides the reserve: free up space on this host"
+                    )));
+                }
                 tracing::warn!(
                     file = name,
                     "removing the gaps that a full disk has left in the append-only file"

@@ -29,6 +29,8 @@ const HUNG: Duration = Duration::from_secs(60);
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a primary holds back writes while its sync takes over.
 const PAUSE: Duration = Duration::from_secs(5);
+/// The time between attempts to rewrite a damaged file.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Why Valkey is not running as it should.
 #[derive(Debug, thiserror::Error)]
@@ -74,13 +76,23 @@ pub(super) struct Node {
     /// The generation in which it last followed; 0 if it has led since.
     followed_generation: u64,
     copied_generation: u64,
+    /// When the last rewrite of a damaged file began.
+    repaired_at: Option<Instant>,
 }
 
 impl Node {
     pub(super) fn new(config: Config, data: Data, id: &str) -> Self {
         let copied_generation = data.copied_generation();
         let id = id.to_owned();
-        Self { config, data, id, server: None, followed_generation: 0, copied_generation }
+        Self {
+            config,
+            data,
+            id,
+            server: None,
+            followed_generation: 0,
+            copied_generation,
+            repaired_at: None,
+        }
     }
 
     pub(super) async fn lead(&mut self, leadership: &Leadership) -> Result<(), Error> {
@@ -150,7 +162,7 @@ impl Node {
 
     /// Reports the server's state, and allows or refuses writes accordingly.
     pub(super) async fn report(&mut self) -> Result<Report, Error> {
-        // Read first, so that later writes cannot make it exceed the size that Valkey reports. A rewrite may remove a file.
+        // Measured before and after Valkey reports its size, because writes grow the file and rewrites shrink it.
         let file_size = self.data.size().unwrap_or(0);
         let info = self.info().await?;
         if info.is_set("loading") {
@@ -185,7 +197,7 @@ impl Node {
         if newest >= self.followed_generation && info.is_set("aof_enabled") {
             report.position = Position(info.offset() + 1);
         }
-        if file_size > info.number("aof_current_size") {
+        if file_size.min(self.data.size().unwrap_or(0)) > info.number("aof_current_size") {
             self.rewrite_damaged_file(&info).await;
         }
         Ok(report)
@@ -194,8 +206,10 @@ impl Node {
     /// Replaces a file with [gaps](super::gaps). Another partial write would make Valkey truncate it within a command.
     async fn rewrite_damaged_file(&mut self, info: &Info) {
         let has_data = info.is_set("aof_enabled") && (!info.is_replica() || info.is_linked());
-        if has_data && is_rewritten(info) && !self.data.lacks_space_for(info.number("used_memory"))
-        {
+        let is_due =
+            !is_rewriting(info) && self.repaired_at.is_none_or(|at| at.elapsed() > REPAIR_INTERVAL);
+        if has_data && is_due && !self.data.lacks_space_for(info.number("used_memory")) {
+            self.repaired_at = Some(Instant::now());
             let result = self.call(&["BGREWRITEAOF"]).await;
             tracing::warn!(
                 ?result,
@@ -207,7 +221,8 @@ impl Node {
     /// After a full copy, the append-only file has the old data until it has been rewritten.
     fn note_copy(&mut self, info: &Info, generation: u64) -> Result<(), Error> {
         self.server()?.linked_generation = generation;
-        if is_rewritten(info) && self.copied_generation < generation {
+        let is_rewritten = !is_rewriting(info) && info.text("aof_last_bgrewrite_status") == "ok";
+        if is_rewritten && self.copied_generation < generation {
             self.data.set_copied_generation(generation).map_err(Error::Volume)?;
             self.copied_generation = generation;
         }
@@ -328,11 +343,8 @@ impl Node {
     }
 }
 
-/// Whether no rewrite of the append-only file is pending or has failed.
-fn is_rewritten(info: &Info) -> bool {
-    !info.is_set("aof_rewrite_in_progress")
-        && !info.is_set("aof_rewrite_scheduled")
-        && info.text("aof_last_bgrewrite_status") == "ok"
+fn is_rewriting(info: &Info) -> bool {
+    info.is_set("aof_rewrite_in_progress") || info.is_set("aof_rewrite_scheduled")
 }
 
 async fn connect_upstream(

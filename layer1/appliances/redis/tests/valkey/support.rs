@@ -135,7 +135,7 @@ impl Peer {
             while let Some(order) = orders.recv().await {
                 match order {
                     Order::Stop => tasks.shutdown(TIMEOUT).await,
-                    Order::Freeze(until) => until.recv().unwrap_or_default(),
+                    Order::Freeze(until) => until.iter().for_each(drop),
                 }
             }
         };
@@ -162,6 +162,8 @@ impl Peer {
     pub(crate) fn freeze_driver(&self) -> SyncSender<()> {
         let (thaw, until) = sync_channel(0);
         assert!(self.running.as_ref().unwrap().0.try_send(Order::Freeze(until)).is_ok());
+        // This returns once the driver is frozen.
+        thaw.send(()).unwrap();
         thaw
     }
 
