@@ -11,10 +11,7 @@ use kit_pg::{Json as Jsonb, Row};
 use serde::Deserialize;
 
 use super::change::Change;
-use super::{
-    AppFilter, Db, Keys, OF_APPS, PAGE, all, execute, first, key_and_size, one, rows, single_row,
-    uncached,
-};
+use super::{AppFilter, Db, OF_APPS, all, execute, first, one, rows, single_row, uncached};
 use crate::error::{Error, Result};
 
 pub(crate) use self::shared::shared_of;
@@ -29,20 +26,13 @@ const FOR_SCHEDULERS: &str = "greatest(updated_at, (SELECT updated_at FROM jobs 
      coalesce(kept_until < now(), EXISTS ( \
        SELECT 1 FROM apps WHERE id = app_id AND deleted_at IS NOT NULL)) AS app_deleted";
 
-/// The volumes of these apps, the latest change first.
-pub(crate) async fn keys(db: &impl Db, apps: AppFilter<'_>) -> Result<Keys> {
+/// Unlike other long lists, this is one statement. A move or a restore replaces a volume in one transaction, and a scheduler
+/// that saw only the removal would start the app with an empty one.
+pub(crate) async fn list(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<Volume>> {
     let query = format!(
-        "SELECT id::text, octet_length(volumes::text)::bigint FROM volumes WHERE {OF_APPS} ORDER BY updated_at DESC"
+        "SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM volumes WHERE {OF_APPS} ORDER BY updated_at DESC"
     );
-    uncached::all(db, &query, &[&apps], key_and_size).await
-}
-
-/// The volumes with these IDs, in that order.
-pub(crate) async fn page(db: kit_pg::Client, ids: Vec<String>) -> Result<Vec<Volume>> {
-    let query = format!(
-        "SELECT {COLUMNS}, {FOR_SCHEDULERS} FROM {PAGE} JOIN volumes ON id = key ORDER BY position"
-    );
-    let found = uncached::query_rows(&db, &query, &[&ids]).await?;
+    let found = uncached::query_rows(db, &query, &[&apps]).await?;
     let volume = |row: &Row| {
         let (used_at, app_deleted) =
             (rows::maybe_time(row, "used_at")?, row.try_get("app_deleted")?);

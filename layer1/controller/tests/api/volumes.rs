@@ -141,3 +141,28 @@ async fn the_volumes_of_a_deleted_app_can_be_given_to_another_app_of_its_team() 
     assert_eq!(api.orphaned_volumes("shop").await.unwrap(), []);
     server.stop().await;
 }
+
+/// A scheduler that saw neither volume would start the app with an empty one.
+#[tokio::test]
+async fn a_list_has_either_a_replaced_volume_or_its_replacement() {
+    const IS_WAITING: &str = "SELECT 1 FROM pg_stat_activity WHERE datname = current_database() \
+         AND wait_event_type = 'Lock' AND query ~ 'AS app_deleted'";
+    const REPLACE: &str = "UPDATE volumes SET decommissioned_at = now(); \
+         INSERT INTO volumes (id, host_id, type, state) VALUES (gen_random_uuid(), 'host1', 'data', 'created')";
+    let server = Server::start().await;
+    let (app, release) = demo(&server).await;
+    record(&server, (&app, &release), 1, "web").await;
+    let (api, pool) = (server.api(), server.database.pool());
+    let (mut db, observer) = (pool.client().await.unwrap(), pool.client().await.unwrap());
+    let change = db.transaction().await.unwrap();
+    change.batch_execute(REPLACE).await.unwrap();
+    // The list reads the time of each volume's last use from its job.
+    change.batch_execute("LOCK TABLE jobs").await.unwrap();
+    let commit = async {
+        let is_waiting = async || !observer.query(IS_WAITING, &[]).await.unwrap().is_empty();
+        fixture::eventually("the list waits", is_waiting).await;
+        change.commit().await.unwrap();
+    };
+    let listed = tokio::join!(api.volumes(), commit).0.unwrap();
+    assert_eq!(listed.iter().filter(|it| it.decommissioned_at.is_none()).count(), 1, "{listed:?}");
+}

@@ -11,7 +11,6 @@ pub(crate) mod sharing;
 pub(crate) mod size;
 
 use axum::extract::Path;
-use axum::response::Response;
 use controller_api::{EventType, Volume, VolumeState, VolumeType};
 use kit_http::Json;
 use kit_ids::VolumeId;
@@ -19,7 +18,7 @@ use serde_json::Value;
 
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
-use crate::request::{check, pages};
+use crate::request::check;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -28,12 +27,10 @@ pub(crate) use removal::{adopt, adopt_all, check_rollback, list_orphaned, remove
 pub(crate) use returning::request as request_returning;
 
 /// `GET /volumes`
-pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Response> {
+pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<Volume>>> {
     let client = controller.client().await?;
     let apps = caller.visible(&client).await?.ids();
-    let keys = store::volumes::keys(&client, apps.as_deref()).await?;
-    drop(client);
-    pages::respond(pages::read(&controller, keys, store::volumes::page)).await
+    store::volumes::list(&client, apps.as_deref()).await.map(Json)
 }
 
 /// `GET /apps/A/volumes`
