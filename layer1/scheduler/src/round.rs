@@ -4,6 +4,7 @@
 mod control_plane;
 mod databases;
 mod healing;
+mod last_use;
 mod moves;
 mod outage;
 mod replicas;
@@ -108,9 +109,11 @@ impl<C: Cluster> Scheduler<C> {
             }
         };
         self.has_unresponsive_hosts = hosts::has_unresponsive(&self.cache, &self.policy, now);
+        let mounted = last_use::mounted(&view);
         self.report_states(&mut view, now, wall).await;
         self.report_vanished(&mut view).await;
         let mut snapshot = view.snapshot(&self.cache, wall);
+        last_use::correct(&mut snapshot, &mounted, &self.cache);
         self.detach_finishing_jobs(&view, &mut snapshot);
         moves::wait_for_sealed(&view.volumes, &mut snapshot, now);
         self.read_databases(&view, &mut snapshot, now, wall).await;

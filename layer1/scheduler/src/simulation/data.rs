@@ -240,3 +240,36 @@ async fn a_volume_that_became_shared_keeps_its_data_in_a_rollback() {
     assert_eq!((world.alive(), world.volumes.len()), (1, 1));
     assert_eq!((world.forgotten, world.shared, world.overlaps), (0, 0, 0));
 }
+
+/// The spare volume's job exited after the remaining job had started.
+#[tokio::test]
+async fn a_failed_job_is_replaced_on_its_own_volume_after_scaling_down() {
+    for outage in [None, Some(3), Some(60)] {
+        let cluster = Simulated::new(&["a", "b"], 2, 25);
+        cluster.world().keeps = true;
+        let mut scheduler = cluster.scheduler();
+        cluster.run(&mut scheduler, 10).await;
+        cluster.world().scale(0, 1);
+        cluster.run(&mut scheduler, 10).await;
+        let mounted = || {
+            let world = cluster.world();
+            let jobs = world.hosts.values().flat_map(|host| host.jobs.values());
+            let alive = jobs.filter(|active| !active.status.has_ended()).map(|active| &active.job);
+            Vec::from_iter(
+                alive.map(|job| {
+                    (job.id.host_part().to_owned(), job.config.volumes[0].volume.clone())
+                }),
+            )
+        };
+        let before = mounted();
+        if let Some(rounds) = outage {
+            cluster.world().cut_power(&before[0].0);
+            cluster.run(&mut scheduler, rounds).await;
+            cluster.world().reconnect(&before[0].0);
+        } else {
+            cluster.world().crash_one();
+        }
+        cluster.run(&mut scheduler, 30).await;
+        assert_eq!(mounted(), before, "outage: {outage:?}");
+    }
+}
