@@ -192,7 +192,7 @@ pub enum UnplacedReason {
     DataInUse,
     /// It is a replica whose host is down and may return.
     AwaitingHost {
-        /// The host that has its volume.
+        /// The host that has its volume, or is to get it.
         host: HostId,
         /// When a stand-in starts on another host.
         until: Mono,

@@ -258,7 +258,10 @@ impl<'a> Planner<'a> {
         }
         let later = missing - pending_starts.len();
         let Some(pending_starts) = self.fill_shared(demand, pending_starts, later) else { return };
-        let pending_starts = self.fill_pinned(demand, pending_starts, later, None);
+        let mut pending_starts = self.fill_pinned(demand, pending_starts, later, None);
+        if demand.process.replicated {
+            self.await_own_hosts(demand, &mut pending_starts);
+        }
         if pending_starts.is_empty() {
             return;
         }

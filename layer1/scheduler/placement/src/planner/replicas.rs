@@ -3,11 +3,11 @@
 //! as surplus, it gets a job before any other volume does, and no stand-in starts while there is no source.
 
 use super::{PendingStart, Planner};
-use crate::VolumeRole;
 use crate::demand::ProcessDemand;
 use crate::fleet::HostAvailability;
 use crate::job_index::PlacedJob;
 use crate::volumes::StoredVolume;
+use crate::{HostState, UnplacedReason, VolumeRole};
 
 impl<'a> Planner<'a> {
     /// The most valuable volume with every acknowledged write whose host is not lost.
@@ -47,6 +47,34 @@ impl<'a> Planner<'a> {
             }
         }
         surplus
+    }
+
+    /// Holds back new servers that would share a host, while hosts without a server are down and may return. Servers
+    /// never move, so the database would stay on too few hosts to fail over.
+    pub(super) fn await_own_hosts(
+        &mut self,
+        demand: ProcessDemand<'a>,
+        pending_starts: &mut Vec<PendingStart>,
+    ) {
+        let volumes = self.snapshot.volumes.values();
+        let own =
+            volumes.filter(|it| it.formation.app == demand.key.app && it.process == *demand.name);
+        let (mut available, mut down) = (0, Vec::new());
+        let used = Vec::from_iter(own.map(|volume| &volume.host));
+        for (number, entry) in self.fleet.entries().filter(|(_, entry)| !used.contains(&entry.id)) {
+            available += usize::from(self.fits(demand, number));
+            if let HostState::Unresponsive { since } = self.snapshot.hosts[entry.id].state
+                && entry.has_tags(demand.process)
+            {
+                down.push((entry.id.clone(), since + self.policy.stand_in_after));
+            }
+        }
+        for (host, until) in down {
+            if until > self.now && pending_starts.len() > available {
+                pending_starts.pop();
+                self.leave_unplaced(demand, 1, UnplacedReason::AwaitingHost { host, until });
+            }
+        }
     }
 
     /// Starts a server on the source if other servers have taken all places. One of them is then surplus. A

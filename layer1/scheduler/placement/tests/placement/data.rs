@@ -365,3 +365,29 @@ fn the_volume_of_a_stand_in_is_surplus_once_all_servers_run() {
     world.end(&original[0].1);
     assert_eq!(surplus(&world, 1000), [], "a server is missing");
 }
+
+/// Replicas never move, and a database on two hosts does not fail over.
+#[test]
+fn a_new_replica_waits_for_a_host_that_is_down_before_it_shares_another() {
+    let counts = |world: &World| Vec::from_iter(world.counts("db").into_iter().map(|it| it.1));
+    let start = |hosts: &[&str]| {
+        let mut world = World::with_hosts(hosts);
+        world.want(&key(1, 1), "db", Process { resurrect: true, replicated: true, ..with_data(3) });
+        world.snapshot.hosts.get_mut(&host_id("a")).unwrap().state =
+            HostState::Unresponsive { since: at(0) };
+        for seconds in [10, 299] {
+            world.now = at(seconds);
+            round(&mut world);
+        }
+        world
+    };
+    assert_eq!(counts(&start(&["a", "b", "c", "d"])), [0, 1, 1, 1]);
+    let mut returned = start(&["a", "b", "c"]);
+    assert_eq!(counts(&returned), [0, 1, 1]);
+
+    let mut lost = World { now: at(300), ..returned.clone() };
+    assert_eq!(round(&mut lost).len(), 1);
+    returned.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = HostState::Serving;
+    round(&mut returned);
+    assert_eq!(counts(&returned), [1, 1, 1]);
+}
