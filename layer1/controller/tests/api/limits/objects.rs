@@ -181,7 +181,8 @@ async fn lists_of_several_pages_are_complete_and_ordered() {
         let (ids, is_paged) = list().await;
         assert!(ids.len() >= 3 && !is_paged, "{table}: {ids:?}");
         server.sql(&format!("UPDATE {table} SET {change}")).await;
-        assert_eq!(list().await, (ids, true), "{table}");
+        // The scheduler needs all volumes from one snapshot, so that list is never paged.
+        assert_eq!(list().await, (ids, table != "volumes"), "{table}");
     }
     server.stop().await;
 }
