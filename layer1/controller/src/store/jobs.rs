@@ -59,12 +59,15 @@ pub(crate) fn parse_id(id: &str) -> Option<JobUuid> {
 }
 
 /// App, release, type and meta of the first record are kept. Returns the body with its name and both times.
+///
+/// A new scheduler leader reports exits again. That keeps `updated_at`, which dates crashes and the last use of volumes.
 pub(crate) async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Result<Job> {
     let query = "INSERT INTO jobs (uuid, cluster_id, host_id, app_id, release_id, type, state, args, volumes, \
            meta, exit_status, host_error, run_at, restarts) \
          VALUES ($1::text::uuid, $2, $3, $4::text::uuid, $5::text::uuid, $6, $7, $8, $9, $10, $11, $12, $13, $14) \
          ON CONFLICT (uuid) DO UPDATE SET cluster_id = $2, host_id = $3, state = $7, args = $8, volumes = $9, \
-           exit_status = $11, host_error = $12, run_at = $13, restarts = $14, updated_at = now() \
+           exit_status = $11, host_error = $12, run_at = $13, restarts = $14, \
+           updated_at = CASE WHEN jobs.state = 'down' AND excluded.state = 'down' THEN jobs.updated_at ELSE now() END \
          RETURNING number, created_at, updated_at";
     let required = |field: &str| Error::field(field, "must be an id");
     let app = rows::text_of(job.app.as_ref()).ok_or_else(|| required("app"))?;

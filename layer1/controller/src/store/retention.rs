@@ -263,12 +263,14 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
              ELSE true END \
            ORDER BY created_at LIMIT $2)",
     ),
+    // A volume's last job dates its last use.
     (
         "jobs",
         Age::History,
         "DELETE FROM jobs WHERE uuid IN ( \
            SELECT uuid FROM jobs WHERE state IN ('down', 'crashed', 'failed') \
            AND updated_at < now() - make_interval(secs => $1) \
+           AND NOT EXISTS (SELECT 1 FROM volumes WHERE job_id = jobs.uuid) \
            ORDER BY updated_at LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
     // The scheduler reads all volumes in every round.

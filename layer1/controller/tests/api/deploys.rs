@@ -122,16 +122,38 @@ async fn the_list_of_volumes_tells_when_each_was_used_and_whose_app_is_gone() {
     let listed = async || server.api().volumes().await.unwrap().remove(0);
     let given = listed().await;
     assert_eq!((given.used_at, given.app_deleted), (given.updated_at, false));
-    for state in ["up", "down"] {
+    let record = async |state: &str| {
         let body = format!(
             r#"{{"uuid":"{job}","host_id":"host0","app":"{app}","release":"{release}","type":"web","state":"{state}"}}"#
         );
         assert_eq!(server.put("/apps/demo/jobs/x", &body).await.status, 200);
-    }
+    };
+    record("up").await;
+    record("down").await;
     let ended = server.get(&format!("/apps/demo/jobs/{job}")).await.json()["updated_at"].clone();
+    // A new scheduler leader reports the exit again.
+    record("down").await;
     let freed = listed().await;
     assert_eq!(serde_json::to_value(freed.used_at).unwrap(), ended);
     assert!(freed.used_at > given.used_at && freed.updated_at == given.updated_at);
+
+    // A controller applies retention when it starts. Of two old jobs, it keeps the volume's.
+    let age = "INSERT INTO jobs (uuid, app_id, release_id, type, state) \
+           SELECT gen_random_uuid(), app_id, release_id, type, state FROM jobs; \
+         UPDATE jobs SET updated_at = updated_at - interval '1 year'; \
+         UPDATE volumes SET updated_at = updated_at - interval '1 year'";
+    server.sql(age).await;
+    let (old, tasks) = (listed().await, Tasks::root("second"));
+    controller::start(crate::support::config(&server.database), &tasks).await.unwrap();
+    let pruned = async {
+        while server.get("/apps/demo/jobs").await.json().as_array().is_some_and(|it| it.len() > 1) {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, pruned).await.unwrap();
+    assert_eq!(listed().await.used_at, old.used_at);
+    tasks.shutdown(DEADLINE).await;
+
     server.api().delete_app("demo").await.unwrap();
     assert!(!listed().await.app_deleted, "it is kept for some days");
     server.sql("UPDATE volumes SET kept_until = now() - interval '1 second'").await;

@@ -265,6 +265,8 @@ async fn a_failed_job_is_replaced_on_its_own_volume_after_scaling_down() {
         if let Some(rounds) = outage {
             cluster.world().cut_power(&before[0].0);
             cluster.run(&mut scheduler, rounds).await;
+            scheduler = cluster.scheduler();
+            cluster.run(&mut scheduler, rounds).await;
             cluster.world().reconnect(&before[0].0);
         } else {
             cluster.world().crash_one();

@@ -203,7 +203,11 @@ impl Cluster for Simulated {
             .controller(|world| {
                 let is_latest = token == Some(world.latest_token);
                 if is_latest {
-                    let updated_at = world.now();
+                    let exited = world.recorded.get(&uuid).filter(|known| {
+                        known.state == Some(JobState::Down) && job.state == known.state
+                    });
+                    let updated_at =
+                        exited.and_then(|known| known.updated_at).or_else(|| world.now());
                     world.recorded.insert(uuid, Job { updated_at, ..job.clone() });
                 }
                 is_latest
