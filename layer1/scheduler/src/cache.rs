@@ -115,6 +115,7 @@ impl Cache {
                 && known.refusal.process == refusal.process
         };
         let before = self.refusals.iter().position(is_same).map(|at| self.refusals.remove(at));
+        refusal.since = before.as_ref().map_or(now, |before| before.refusal.since);
         // Refusals of several jobs at once count as one.
         let times = match before {
             Some(before) if before.refusal.until > now => before.times,
@@ -191,6 +192,7 @@ mod tests {
             formation: key.clone(),
             process: "web".into(),
             why: "no room".to_owned(),
+            since: Mono::ZERO,
             until: Mono::ZERO,
         };
         let (mut cache, mut now, mut pauses) = (Cache::default(), Mono::ZERO, Vec::new());
@@ -198,6 +200,7 @@ mod tests {
             cache.add_refusal(refusal(&host), now);
             cache.add_refusal(refusal(&host), now);
             assert_eq!(cache.refusals.len(), 1, "two at once are one");
+            assert_eq!(cache.refusals[0].refusal.since, Mono::ZERO);
             let until = cache.refusals[0].refusal.until;
             pauses.push(now.until(until).as_secs());
             now = until;
@@ -207,6 +210,7 @@ mod tests {
         cache.clear_refusals(&host, &key, &"web".into());
         cache.add_refusal(refusal(&host), now);
         assert_eq!(now.until(cache.refusals[0].refusal.until).as_secs(), 5);
+        assert_eq!(cache.refusals[0].refusal.since, now);
         cache.forget_old(now + Duration::from_secs(5) + REFUSALS_KEPT_FOR);
         assert!(cache.refusals.is_empty());
     }

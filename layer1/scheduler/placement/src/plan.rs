@@ -170,7 +170,7 @@ pub enum UnplacedReason {
         /// The memory left on that host.
         free: Bytes,
     },
-    /// Every host with room refused the job.
+    /// Every suitable host refused the job.
     Refused {
         /// One of the hosts that refused.
         host: HostId,

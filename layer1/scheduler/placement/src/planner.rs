@@ -269,6 +269,11 @@ impl<'a> Planner<'a> {
         for placed in present {
             *same_type.entry(placed.host).or_insert(0) += 1;
         }
+        if demand.process.replicated {
+            for host in self.server_hosts(demand) {
+                same_type.entry(host).or_insert(1);
+            }
+        }
         let mut ranking = self.ranking(demand, &same_type, pending_starts.len());
         for (at, pending_start) in pending_starts.iter().enumerate() {
             let Some(number) = ranking.take(&mut self.fleet) else {

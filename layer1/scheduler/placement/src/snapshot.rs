@@ -261,6 +261,8 @@ pub struct Refusal {
     pub process: ProcessName,
     /// The host's error message.
     pub why: String,
+    /// When the host began to refuse such jobs.
+    pub since: Mono,
     /// When the host is asked again.
     pub until: Mono,
 }

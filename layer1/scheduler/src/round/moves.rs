@@ -30,6 +30,7 @@ pub(super) fn wait_for_sealed(volumes: &[Volume], snapshot: &mut Snapshot, now: 
                         formation: key.clone(),
                         process: name.clone(),
                         why: format!("the volume {} is moving to {target}", volume.label()),
+                        since: now,
                         until: now + RECHECK,
                     });
                 }

@@ -159,7 +159,8 @@ impl<C: Cluster> Scheduler<C> {
     fn note_refusal(&mut self, job: &Job, why: String, now: Mono) {
         if let (Some(host), Some(formation)) = (records::host_of(job), records::key_of(job)) {
             let process = job.process_type.as_str().into();
-            self.cache.add_refusal(Refusal { host, formation, process, why, until: now }, now);
+            let refusal = Refusal { host, formation, process, why, since: now, until: now };
+            self.cache.add_refusal(refusal, now);
         }
     }
 }

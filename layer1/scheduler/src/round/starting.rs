@@ -332,7 +332,7 @@ impl<C: Cluster> Scheduler<C> {
                 if let Err(error) = self.cluster.record(&record).await {
                     tracing::warn!(job = %id, %error, "cannot record the refusal, retrying");
                 }
-                let refusal = Refusal { host, formation, process, why, until: now };
+                let refusal = Refusal { host, formation, process, why, since: now, until: now };
                 self.cache.add_refusal(refusal, now);
             }
         }

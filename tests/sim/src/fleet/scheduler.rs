@@ -101,14 +101,15 @@ impl World {
 
     pub(super) fn refused(&mut self, number: usize, host: usize, order: &Order) {
         let scheduler = &mut self.schedulers[number];
-        let until = scheduler.clock.mono(self.env.now()) + REFUSAL_PAUSE;
+        let now = scheduler.clock.mono(self.env.now());
         scheduler.cache.ordered.remove(&order.job);
         scheduler.cache.refusals.push(Refusal {
             host: host_id(host),
             formation: key(),
             process: order.process.clone(),
             why: "refused".to_owned(),
-            until,
+            since: now,
+            until: now + REFUSAL_PAUSE,
         });
     }
 

@@ -2,12 +2,13 @@
 //! primary, or from a sync that has every write. The volume of that server is the *source*. Its job is never stopped
 //! as surplus, it gets a job before any other volume does, and no stand-in starts while there is no source.
 
+use super::reasons::refused;
 use super::{PendingStart, Planner};
 use crate::demand::ProcessDemand;
 use crate::fleet::HostAvailability;
 use crate::job_index::PlacedJob;
 use crate::volumes::StoredVolume;
-use crate::{HostState, UnplacedReason, VolumeRole};
+use crate::{UnplacedReason, VolumeRole};
 
 impl<'a> Planner<'a> {
     /// The most valuable volume with every acknowledged write whose host is not lost.
@@ -49,30 +50,37 @@ impl<'a> Planner<'a> {
         surplus
     }
 
-    /// Holds back new servers that would share a host, while hosts without a server are down and may return. Servers
-    /// never move, so the database would stay on too few hosts to fail over.
+    /// The hosts that have a server's volume, whether or not the server runs.
+    pub(super) fn server_hosts(&self, demand: ProcessDemand<'a>) -> Vec<usize> {
+        let volumes = self.volumes.all(demand).iter();
+        volumes.filter_map(|stored| self.fleet.number(&stored.volume.host)).collect()
+    }
+
+    /// Holds back new servers that would share a host, while hosts without a server are down or refuse one, and may
+    /// recover. Servers never move, so the database would stay on too few hosts to fail over.
     pub(super) fn await_own_hosts(
         &mut self,
         demand: ProcessDemand<'a>,
         pending_starts: &mut Vec<PendingStart>,
     ) {
-        let volumes = self.snapshot.volumes.values();
-        let own =
-            volumes.filter(|it| it.formation.app == demand.key.app && it.process == *demand.name);
-        let (mut available, mut down) = (0, Vec::new());
-        let used = Vec::from_iter(own.map(|volume| &volume.host));
-        for (number, entry) in self.fleet.entries().filter(|(_, entry)| !used.contains(&entry.id)) {
+        let used = self.server_hosts(demand);
+        let (mut available, mut unavailable) = (0, Vec::new());
+        for (number, entry) in self.fleet.entries() {
+            if used.contains(&number) || !entry.has_tags(demand.process) {
+                continue;
+            }
             available += usize::from(self.fits(demand, number));
-            if let HostState::Unresponsive { since } = self.snapshot.hosts[entry.id].state
-                && entry.has_tags(demand.process)
-            {
-                down.push((entry.id.clone(), since + self.policy.stand_in_after));
+            if let Some(since) = self.fleet.down_since(entry.id) {
+                let (host, until) = (entry.id.clone(), since + self.policy.stand_in_after);
+                unavailable.push((until, UnplacedReason::AwaitingHost { host, until }));
+            } else if let Some(refusal) = self.refusal(demand, entry.id) {
+                unavailable.push((refusal.since + self.policy.stand_in_after, refused(refusal)));
             }
         }
-        for (host, until) in down {
+        for (until, reason) in unavailable {
             if until > self.now && pending_starts.len() > available {
                 pending_starts.pop();
-                self.leave_unplaced(demand, 1, UnplacedReason::AwaitingHost { host, until });
+                self.leave_unplaced(demand, 1, reason);
             }
         }
     }

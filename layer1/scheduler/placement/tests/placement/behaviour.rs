@@ -313,6 +313,7 @@ fn after_a_refusal_other_hosts_are_preferred_for_a_while() {
         formation: key(1, 1),
         process: "web".into(),
         why: "memory: 100MB requested, 3MB available".into(),
+        since: at(0),
         until: at(5),
     };
     world.snapshot.refusals.push(refuse("a"));
@@ -378,6 +379,7 @@ fn a_refusal_applies_to_one_process_type() {
         formation: key(1, 1),
         process: "web".into(),
         why: "volumes in use: v".into(),
+        since: at(0),
         until: at(5),
     });
     assert_eq!(

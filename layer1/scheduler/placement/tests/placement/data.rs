@@ -366,28 +366,69 @@ fn the_volume_of_a_stand_in_is_surplus_once_all_servers_run() {
     assert_eq!(surplus(&world, 1000), [], "a server is missing");
 }
 
+fn new_database(hosts: &[&str]) -> World {
+    let mut world = World::with_hosts(hosts);
+    world.want(&key(1, 1), "db", Process { resurrect: true, replicated: true, ..with_data(3) });
+    world
+}
+
+fn servers_per_host(world: &World) -> Vec<usize> {
+    world.counts("db").into_iter().map(|it| it.1).collect()
+}
+
 /// Replicas never move, and a database on two hosts does not fail over.
 #[test]
-fn a_new_replica_waits_for_a_host_that_is_down_before_it_shares_another() {
-    let counts = |world: &World| Vec::from_iter(world.counts("db").into_iter().map(|it| it.1));
-    let start = |hosts: &[&str]| {
-        let mut world = World::with_hosts(hosts);
-        world.want(&key(1, 1), "db", Process { resurrect: true, replicated: true, ..with_data(3) });
-        world.snapshot.hosts.get_mut(&host_id("a")).unwrap().state =
-            HostState::Unresponsive { since: at(0) };
-        for seconds in [10, 299] {
-            world.now = at(seconds);
-            round(&mut world);
-        }
-        world
+fn a_new_replica_waits_for_an_unavailable_host_before_it_shares_another() {
+    let since = at(0);
+    let refusal = Refusal {
+        host: host_id("a"),
+        formation: key(1, 1),
+        process: "db".into(),
+        why: "the disk is full".into(),
+        since,
+        until: at(320),
     };
-    assert_eq!(counts(&start(&["a", "b", "c", "d"])), [0, 1, 1, 1]);
-    let mut returned = start(&["a", "b", "c"]);
-    assert_eq!(counts(&returned), [0, 1, 1]);
+    for (state, refusals) in [
+        (HostState::Unresponsive { since }, vec![]),
+        (HostState::Serving, vec![refusal]),
+        (HostState::Left { since }, vec![]),
+    ] {
+        let start = |hosts: &[&str]| {
+            let mut world = new_database(hosts);
+            world.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = state;
+            world.snapshot.refusals.clone_from(&refusals);
+            for seconds in [10, 299] {
+                world.now = at(seconds);
+                round(&mut world);
+            }
+            world
+        };
+        assert_eq!(servers_per_host(&start(&["a", "b", "c", "d"])), [0, 1, 1, 1], "{state:?}");
+        let mut returned = start(&["a", "b", "c"]);
+        assert_eq!(servers_per_host(&returned), [0, 1, 1], "{state:?}");
 
-    let mut lost = World { now: at(300), ..returned.clone() };
-    assert_eq!(round(&mut lost).len(), 1);
-    returned.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = HostState::Serving;
-    round(&mut returned);
-    assert_eq!(counts(&returned), [1, 1, 1]);
+        let mut lost = World { now: at(300), ..returned.clone() };
+        assert_eq!(round(&mut lost).len(), 1, "{state:?}");
+        returned.snapshot.hosts.get_mut(&host_id("a")).unwrap().state = HostState::Serving;
+        returned.now = at(320);
+        round(&mut returned);
+        assert_eq!(servers_per_host(&returned), [1, 1, 1], "{state:?}");
+    }
+}
+
+/// A fault interrupted the round that had created the first volume.
+#[test]
+fn a_new_replica_avoids_the_host_where_another_starts_in_the_same_round() {
+    let mut world = new_database(&["a", "b", "c"]);
+    world.snapshot.hosts.get_mut(&host_id("a")).unwrap().capacity = mib(1 << 20);
+    round(&mut world);
+    let servers = world.snapshot.jobs.clone();
+    world.want(&key(2, 2), "web", process(3));
+    round(&mut world);
+    for job in servers {
+        world.end(&job.id);
+    }
+    world.snapshot.volumes.retain(|_, volume| volume.host == host_id("a"));
+    round(&mut world);
+    assert_eq!(servers_per_host(&world), [1, 1, 1]);
 }

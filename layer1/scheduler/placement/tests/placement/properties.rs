@@ -232,7 +232,7 @@ proptest! {
                 if !again { asked += 1; }
                 world.snapshot.refusals.push(Refusal {
                     host: start.host, formation: start.formation, process: start.process,
-                    why: "the disk is full".to_owned(), until: at(2000),
+                    why: "the disk is full".to_owned(), since: at(0), until: at(2000),
                 });
             }
         }
