@@ -162,6 +162,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("limit logs", crate::disk_reserve::limit_logs(host.clone()));
     tasks.spawn_until_stop("reserve volumes", crate::volumes::reservations::keep(host.clone()));
     tasks.spawn_until_stop("growing volumes", crate::disk_reserve::volumes::keep(host.clone()));
+    tasks.spawn_until_stop("damaged disks", crate::disk_reserve::damage::watch(host.clone()));
     tasks.spawn_until_stop("expire moves", crate::volumes::moves::keep_expiring(host.clone()));
     tasks.spawn_until_stop("remote owners", crate::remote_owners::follow(host.clone()));
     tasks.spawn_until_stop("host credential", crate::credential::distribute(host.clone()));

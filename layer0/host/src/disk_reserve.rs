@@ -1,12 +1,14 @@
 //! Keeps a part of the host's disk for the platform: when less is free, jobs of apps and builds
 //! cannot write to their scratch disks until space is freed again, and logs do not grow.
 
+pub(crate) mod damage;
 pub(crate) mod volumes;
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use host_api::frame::Stream;
 use host_api::{Job, JobStatus};
 use host_network::Partition;
 use kit_ids::JobId;
@@ -107,6 +109,18 @@ async fn jobs(host: &Host) -> Vec<Job> {
         active.status == JobStatus::Running && active.job.partition.parse() != Ok(Partition::System)
     });
     others.map(|active| active.job.clone()).collect()
+}
+
+/// Writes to the daemon's log and to the app's.
+fn explain(host: &Host, job: &Job, text: &str) {
+    tracing::warn!(job = %job.id, "{text}");
+    let now = host_api::Timestamp::from(host.clock.wall()).0;
+    drop(host.logs.append(
+        &host.origin(job),
+        now,
+        Stream::Stderr,
+        (0, format!("flynn: {text}").into()),
+    ));
 }
 
 #[cfg(test)]

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use host_api::Job;
-use host_api::frame::Stream;
 use host_container::protocol::Order;
 
-use super::{Action, decide, jobs, reserve, space};
+use super::{Action, decide, explain, jobs, reserve, space};
 use crate::host::Host;
 use crate::runner;
 use crate::supervisor::order;
@@ -82,16 +81,4 @@ async fn resume(host: &Arc<Host>) {
             }
         }
     }
-}
-
-/// Writes to the daemon's log and to the app's.
-fn explain(host: &Host, job: &Job, text: &str) {
-    tracing::warn!(job = %job.id, "{text}");
-    let now = host_api::Timestamp::from(host.clock.wall()).0;
-    drop(host.logs.append(
-        &host.origin(job),
-        now,
-        Stream::Stderr,
-        (0, format!("flynn: {text}").into()),
-    ));
 }

@@ -39,7 +39,7 @@ pub(crate) use memory::{cgroup_of, protected_cache};
 pub(crate) use pause::HostJobs;
 pub(crate) use prepare::{describe_running, parse_partition, watched};
 use pump::LogStart;
-pub(crate) use stop::{StopError, shut_down, stop, stop_all};
+pub(crate) use stop::{StopError, shut_down, stop, stop_all, stop_for_restart};
 
 /// Delay before a failed write of a job's state is tried again.
 const STORE_RETRY_DELAY: Duration = Duration::from_millis(200);

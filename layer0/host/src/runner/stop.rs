@@ -67,11 +67,14 @@ pub(crate) async fn shut_down(host: &Arc<Host>) {
     let (last, first): (Vec<Job>, Vec<Job>) =
         running(host).await.into_iter().partition(|job| job.id.as_str() == discoverd);
     for jobs in [first, last] {
-        let ends = jobs.into_iter().map(async |job| {
-            if job.resurrect { end(host, &job.id).await } else { stop_or_log(host, job.id).await }
-        });
+        let ends = jobs.iter().map(|job| stop_for_restart(host, job));
         futures_util::future::join_all(ends).await;
     }
+}
+
+/// Stops a job without cancelling the restart of one with `resurrect`.
+pub(crate) async fn stop_for_restart(host: &Arc<Host>, job: &Job) {
+    if job.resurrect { end(host, &job.id).await } else { stop_or_log(host, job.id.clone()).await }
 }
 
 async fn running(host: &Host) -> Vec<Job> {

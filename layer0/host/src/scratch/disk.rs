@@ -40,6 +40,15 @@ impl Disk {
         }
     }
 
+    /// The number of errors that ext4 has reported; `None` unless the disk is mounted.
+    pub(super) fn error_count(&self) -> Option<u64> {
+        let device = fs::metadata(&self.mount_point).ok().filter(|_| self.is_mounted())?.dev();
+        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let device = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+        let count = Path::new("/sys/fs/ext4").join(device.file_name()?).join("errors_count");
+        fs::read_to_string(count).ok()?.trim().parse().ok()
+    }
+
     /// Copies a template and mounts the copy.
     pub(super) fn make(&self, template: &Path) -> Result<(), ScratchError> {
         copy_sparse(template, &self.image)

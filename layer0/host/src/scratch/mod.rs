@@ -98,6 +98,11 @@ impl Scratch {
         self.disk(job).mount_point().to_owned()
     }
 
+    /// Whether ext4 has reported an error on a job's disk.
+    pub(crate) fn is_damaged(&self, job: &JobId) -> bool {
+        self.disk(job).error_count().is_some_and(|count| count > 0)
+    }
+
     /// Takes the free space of jobs' disks, so that their images do not grow.
     pub(crate) async fn hold(&self, jobs: Vec<JobId>) {
         self.on_mounted(jobs, held::hold).await;

@@ -4,8 +4,9 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Load, Platform, on_small_host, until};
+use cluster_tests::{DOMAIN, Load, Platform, on_host_with_disk_size, on_small_host, until};
 use discoverd_api::{Client, Instance, Servers, ServiceConfig};
+use host_api::{JobStatus, META_PREDECESSOR, NetworkConfig};
 use serde_json::json;
 
 /// Enough for the images and a platform, also when the programs grow.
@@ -50,6 +51,52 @@ fn full_disk_drops_no_requests_or_data() {
         }
         let counted = load.stop()?;
         ensure!(counted.succeeded > 0 && counted.failed.is_empty(), "{counted:?}");
+        Ok(())
+    });
+}
+
+#[test]
+fn a_job_whose_scratch_disk_lost_writes_is_replaced() {
+    on_host_with_disk_size("lostwrites", "1G", async |node| {
+        let subnet = "100.100.7.1/24".to_owned();
+        let network = NetworkConfig { subnet, mtu: 1500, ..NetworkConfig::default() };
+        node.client.configure_network(&network).await?;
+        let is_running = async |id: &_| {
+            node.client.job(id).await.is_ok_and(|it| it.status == JobStatus::Running)
+        };
+        // Scratch disks are mounted only in the daemon's namespace.
+        let daemon = node.client.status().await?.pid;
+        let disks = format!("/proc/{daemon}/root{}/scratch/jobs", node.data_dir().display());
+        let start = async |resurrect| {
+            let mut job = node.job(&["printer"]).await?.job;
+            (job.resurrect, job.config.disable_log) = (resurrect, false);
+            node.client.add_job(&job).await?;
+            until("the job runs", async || is_running(&job.id).await).await?;
+            let disk = format!("{disks}/{}", job.id);
+            node.host.run(&["sync", "-f", &disk])?;
+            anyhow::Ok((job.id, disk))
+        };
+        let (idle, _) = start(true).await?;
+        let (app, app_disk) = start(false).await?;
+        let (writer, writer_disk) = start(true).await?;
+
+        node.host.fill_disk()?;
+        for disk in [app_disk, writer_disk] {
+            let write = r#"cd "$0" || exit 0; seq 2000 | xargs mkdir; sync -f .; status=$?; mkdir more; exit $status"#;
+            ensure!(node.host.run(&["sh", "-c", write, &disk]).is_err(), "no write was lost");
+        }
+        node.host.free_disk()?;
+        let replaced = until("the job is replaced", async || {
+            node.client.active_jobs().await.unwrap_or_default().values().any(|it| {
+                it.status == JobStatus::Running
+                    && it.job.meta(META_PREDECESSOR) == Some(writer.as_str())
+            })
+        });
+        replaced.await.with_context(|| node.log())?;
+        ensure!(is_running(&idle).await && is_running(&app).await, "{}", node.log());
+        for text in ["has failed: restart the job", "has failed: restarting it"] {
+            ensure!(node.log_lines(text).len() == 1, "{}", node.log());
+        }
         Ok(())
     });
 }
