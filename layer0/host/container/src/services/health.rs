@@ -218,7 +218,9 @@ impl Checker {
         let is_starting = self.monitor.status.is_none();
         if is_starting && self.style == Style::Plain && failure.is_none() && !self.plain_passed {
             // The routed request may only have come too early.
-            (self.style, self.plain_passed, self.next) = (Style::FIRST, true, now);
+            (self.style, self.plain_passed) = (Style::FIRST, true);
+            // The supervisor wakes only for timers that are later than its last step.
+            self.next = now + MIN_REFUSED_INTERVAL;
             return None;
         }
         if is_starting && failure == Some(Failure::Refused) {
