@@ -110,7 +110,7 @@ async fn dump(time: DateTime<Utc>, db: Option<&str>, context: &mut Context<'_>) 
     let (controller, app) = context.controller_and_app()?;
     require_enabled(&controller).await?;
     let from = fork::database_at(&controller, &app, db, time).await?;
-    let file = fork::dump_backup(&controller, &from, time, context).await?;
+    let file = fork::dump_backup(&controller, from, time, context).await?;
     context.stderr("The dump is kept in the backup directory or bucket for two days, as:")?;
     context.stdout(file)
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use controller_api::resource_variables::Vars;
 use controller_api::{
-    DatabaseRestoreRequest, DeploymentStatus, OperationKind, OperationRequest, Timestamp,
+    AppRelease, DatabaseRestoreRequest, EventFilter, EventType, OperationKind, OperationRequest,
+    Release, Timestamp,
 };
 
 use super::backups;
@@ -39,9 +40,9 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     let source_env = current_env(&controller, &args.from).await?;
     let name = POSTGRES.name(&controller, &args.from, &source_env, db).await?;
     backups::require_enabled(&controller).await?;
-    let mut from = database_at(&controller, &args.from, name.as_deref(), at).await?;
+    let database = database_at(&controller, &args.from, name.as_deref(), at).await?;
     let request = OperationRequest {
-        database: from.env.remove("PGDATABASE"),
+        database: Some(database),
         at: Some(Timestamp(at)),
         name,
         ..OperationRequest::new(OperationKind::Recover, PROVIDER)
@@ -49,38 +50,52 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
     fork::switch(&POSTGRES, &request, args.yes, context).await
 }
 
-/// The database that an app used at the given time. After a restore, it differs from the current one.
+/// The name of the database that an app used at the given time. After a restore, it differs from the current one.
 pub(super) async fn database_at(
     controller: &Controller,
     app: &str,
     db: Option<&str>,
     at: DateTime<Utc>,
-) -> Result<Database> {
-    let mut deployments = controller.deployments(app).await?;
-    deployments.retain(|deployment| {
-        deployment.status == Some(DeploymentStatus::Complete)
-            && deployment.finished_at > Some(Timestamp(at))
-    });
-    let next = deployments.into_iter().min_by_key(|deployment| deployment.finished_at);
-    let release = match next.and_then(|deployment| deployment.old_release) {
-        Some(id) => optional(controller.release(&id).await)?,
-        None => None,
-    };
+) -> Result<String> {
+    let release = replaced_release(controller, app, at).await?;
     let name = POSTGRES.name(controller, app, &current_env(controller, app).await?, db).await?;
-    match release.and_then(|release| names::variables(&release.env, name.as_deref())) {
-        Some(vars) => Database::from_vars(controller, app, &vars).await,
-        None => Database::for_app(controller, app, db).await,
+    let mut vars = match release.and_then(|it| names::variables(&it.env, name.as_deref())) {
+        Some(vars) => vars,
+        None => Database::for_app(controller, app, db).await?.env,
+    };
+    vars.remove("PGDATABASE")
+        .ok_or_else(|| Error::verbatim("missing PGDATABASE in app environment"))
+}
+
+/// The release that an app had at the given time, if another has replaced it. The events also record changes without a
+/// deployment, such as a restore in place. Each contains two releases, so only recent ones are read first.
+async fn replaced_release(
+    controller: &Controller,
+    app: &str,
+    at: DateTime<Utc>,
+) -> Result<Option<Release>> {
+    let filter = EventFilter::of_app(app).types(&[EventType::AppRelease]);
+    let mut later = Vec::new();
+    for count in [10, 100, 1_000, 10_000] {
+        later = controller.events(&filter, Some(count)).await?;
+        later.retain(|event| event.created_at > Some(Timestamp(at)));
+        if later.len() < count as usize {
+            break;
+        }
+    }
+    match later.last().and_then(|it| it.data_as::<AppRelease>().ok()?.prev_release?.id) {
+        Some(id) => optional(controller.release(&id).await),
+        None => Ok(None),
     }
 }
 
 /// Dumps the database's data at the given time into a file next to the backups, and returns the file's name.
 pub(super) async fn dump_backup(
     controller: &Controller,
-    from: &Database,
+    database: String,
     at: DateTime<Utc>,
     context: &mut Context<'_>,
 ) -> Result<String> {
-    let database = from.env.get("PGDATABASE").cloned().unwrap_or_default();
     let request =
         DatabaseRestoreRequest { database, at: Timestamp(at), into: Vars::new(), untrusted: false };
     let mut restore = controller.start_database_restore(PROVIDER, &request).await?;
