@@ -1,6 +1,8 @@
 //! The stage that loads the images, and fills new databases and volumes. No app has those yet.
 
+use appliance_api::provider::{Inventory, MoveStep, Setting, SettingScope};
 use controller_api::{App, Provider, Resource, SavedVolume};
+use kit_http::{ClientError, ErrorCode};
 use kit_ids::{AppId, HostId, VolumeId};
 use placement::HostState;
 use serde_json::json;
@@ -67,10 +69,24 @@ impl Run<'_> {
         let new = new.resource.provisioned();
         let provider = servers::provider_of(self.worker, &provider, &new.id).await?;
         let client = dumps::client(self.worker, &provider).await?;
-        let dump = archive.body(self.database(index).entry.as_deref().unwrap_or_default())?;
-        let load =
-            async { client.restore(&new, |it| it.body_stream(dump)).await?.finish(|_| {}).await };
-        let warnings = load.await.map_err(|error| {
+        let entry = self.database(index).entry.clone().unwrap_or_default();
+        let settings = role_settings(archive, &entry).await?;
+        let dump = archive.body(&entry)?;
+        let load = async {
+            let restore = client.restore(&new, |it| it.body_stream(dump)).await?;
+            let mut warnings = restore.finish(|_| {}).await?;
+            let Some(step) = settings else { return Ok(warnings) };
+            match client.move_step(&new, &step).await {
+                Ok(_) => {}
+                Err(error) if error.api_code() == Some(ErrorCode::Validation) => {
+                    let cause = provisioning::reason(&error);
+                    warnings.push(format!("not all settings of its role were restored: {cause}"));
+                }
+                Err(error) => return Err(error),
+            }
+            Ok(warnings)
+        };
+        let warnings = load.await.map_err(|error: ClientError| {
             let is_server_error = error.api().is_some_and(|it| it.status().is_server_error());
             provider_failure(CallError::new(&provider, &error), is_server_error)
         })?;
@@ -211,6 +227,15 @@ impl Run<'_> {
         }
         Ok(volumes.into_iter().filter_map(|it| it.host_id).collect())
     }
+}
+
+/// The step that applies the settings of a database's role, if it had any. The dump in `entry` lacks them.
+async fn role_settings(archive: &Archive, entry: &str) -> Step<Option<MoveStep>> {
+    let listed = archive.read(|backup| Ok(backup.resources()?)).await?;
+    let saved = listed.into_iter().filter(|it| it.entry() == entry).flat_map(|it| it.role_settings);
+    let settings = saved.map(|(name, value)| Setting { scope: SettingScope::Role, name, value });
+    let inventory = Inventory { settings: settings.collect(), ..Inventory::default() };
+    Ok((!inventory.settings.is_empty()).then_some(MoveStep::Finish(inventory)))
 }
 
 /// The provider may be starting, or still be loading the dump for a worker that has exited.

@@ -205,7 +205,10 @@ fn check_name(name: &str, parts: &[&Part]) -> Step<()> {
         [] => ("is not in the backup", parts),
         _ => ("is ambiguous", found.as_slice()),
     };
-    let describe = |it: &&Part| format!("{} or {} for {}", it.label, it.id, it.description);
+    let describe = |it: &&Part| match it.is_named(name) {
+        true => format!("{} for {}", it.id, it.description),
+        false => format!("{} or {} for {}", it.label, it.id, it.description),
+    };
     let choices = Vec::from_iter(choices.iter().map(describe)).join("; ");
     let choices = if choices.is_empty() {
         "it has no data to select".to_owned()
@@ -227,4 +230,23 @@ fn find_dump(backup: &Backup, database: &Database) -> Step<Option<(String, Optio
     let id = resource.id.as_ref().map(|id| id.as_str());
     let found = backup.resources()?.into_iter().find(|it| Some(it.id.as_str()) == id);
     Ok(found.map(|it| (it.entry(), it.error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ambiguous_name_is_not_recommended() {
+        let [first, second] = ["one", "two"].map(|id| Part {
+            id: id.to_owned(),
+            label: "postgres".to_owned(),
+            description: "a database".to_owned(),
+            is_volume: false,
+        });
+        let Err(Failure::Final(error)) = check_name("postgres", &[&first, &second]) else {
+            panic!("the name was accepted");
+        };
+        assert!(error.ends_with("use one for a database; two for a database"), "{error}");
+    }
 }

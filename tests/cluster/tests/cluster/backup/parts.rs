@@ -16,6 +16,7 @@ use kit_storage::test_server::{S3Server, program};
 use super::accounts::{as_user, stdout};
 use super::{ROWS, SUM};
 use crate::archives::{save_image, wait_for_page};
+use crate::database_backups::wait_for_restore_drill;
 
 const APP: &str = "shop";
 const FILE: &str = "/data/upload";
@@ -199,6 +200,40 @@ fn a_team_admin_restores_a_table_a_file_and_a_project() {
         let now = other()?;
         ensure!(now == untouched, "another app has changed from {untouched:?} to {now:?}");
         ensure!(blue.count("backup restores")? == 0 && blue.count("apps")? == 1);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_replaced_database_keeps_its_role_settings_and_its_history() {
+    const SETTINGS: &str = "CREATE SCHEMA \"a, b\"; CREATE TABLE \"a, b\".notes AS SELECT 1; \
+        ALTER ROLE CURRENT_USER SET search_path = \"a, b\", public; \
+        ALTER ROLE CURRENT_USER SET statement_timeout = '20min'; \
+        ALTER ROLE CURRENT_USER SET application_name = 'it''s $1'";
+    const SHOW: &str = "SELECT current_setting('search_path'), current_setting('statement_timeout'), \
+        cardinality(rolconfig) FROM pg_roles WHERE rolname = current_user";
+    on_platform("parts4", async |platform| {
+        let Some(_s3) = schedule_backups(&platform, None, &[]).await? else { return Ok(()) };
+        let red = TeamAdmin::create(&platform, "red")?;
+        red.create_app(APP, &["postgres --dedicated"]).await?;
+        red.sql(APP, SETTINGS)?;
+        let settings = red.sql(APP, SHOW)?;
+        let directory = platform.node.host.dir.join("pg-backups");
+        fs::create_dir(&directory)?;
+        platform.flynn(&["pg", "backups", "enable", &directory.to_string_lossy()])?;
+        back_up(&platform)?;
+        wait_for_restore_drill(&platform).await?;
+        red.sql(APP, "INSERT INTO notes VALUES (2)")?;
+        let time = red.sql(APP, "SELECT now()")?;
+        red.sql(APP, "INSERT INTO notes VALUES (3)")?;
+
+        red.restore("-a shop backup restore --replace --only postgres -y")?;
+        let restored = red.sql(APP, SHOW)?;
+        red.run("create --remote= earlier")?;
+        let fork = red.flynn(&["-a", "earlier", "pg", "fork", "--at", &time, APP]);
+        ensure!(restored == settings && fork.is_ok(), "{restored} for {settings}; {fork:?}");
+        ensure!(red.sql(APP, "TABLE notes")? == "1");
+        ensure!(red.sql("earlier", "SELECT count(*) FROM \"a, b\".notes")? == "2");
         Ok(())
     });
 }
