@@ -221,9 +221,15 @@ impl Server<'_> {
         let owner =
             self.target.connect_owner(name, user, password).await.map_err(|it| unavailable(&it))?;
         let present = self.settings().await?;
+        // A restore continues without a refused setting, and still needs the others.
+        let mut refused = Vec::new();
         for setting in settings.difference(&present) {
-            let what = format!("cannot copy the setting {}", setting.name);
-            apply(&owner, name, setting).await.map_err(|error| failed(&what, &error))?;
+            refused.extend(apply(&owner, name, setting).await.err().map(|it| (&setting.name, it)));
+        }
+        // The last error shows whether the connection was lost.
+        if let Some((_, error)) = refused.last() {
+            let names = Vec::from_iter(refused.iter().map(|(name, _)| name.as_str())).join(", ");
+            return Err(failed(&format!("cannot copy the setting {names}"), error));
         }
         // An index expression that fails costs only its own table's statistics.
         let analyze = "DO $$ DECLARE name regclass; BEGIN \

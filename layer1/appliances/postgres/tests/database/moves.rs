@@ -40,6 +40,15 @@ async fn a_locked_database_is_copied_and_compared() {
         differences().await,
         ["setting lock_timeout differs", "setting search_path differs"]
     );
+    let mut invalid = inventory.clone();
+    for name in ["allow_system_table_mods", "log_duration"] {
+        let mut setting = inventory.settings.first().unwrap().clone();
+        (setting.name, setting.value) = (name.to_owned(), "on".to_owned());
+        invalid.settings.insert(setting);
+    }
+    let error = provider.move_step(&copy, &MoveStep::Finish(invalid)).await.unwrap_err();
+    assert!(error.to_string().contains("allow_system_table_mods"), "{error}");
+    assert_eq!(differences().await, [""; 0], "a refused setting has stopped the others");
     step(&copy, MoveStep::Finish(inventory)).await;
     assert_eq!(differences().await, [""; 0]);
     let analyzed = "SELECT reltuples FROM pg_class WHERE relname = 'person'";
