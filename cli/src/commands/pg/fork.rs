@@ -5,8 +5,8 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use controller_api::resource_variables::Vars;
 use controller_api::{
-    AppRelease, DatabaseRestoreRequest, EventFilter, EventType, OperationKind, OperationRequest,
-    Release, Timestamp,
+    AppRelease, DatabaseRestoreRequest, DeploymentStatus, EventFilter, EventType, OperationKind,
+    OperationRequest, Release, Timestamp,
 };
 
 use super::backups;
@@ -67,8 +67,10 @@ pub(super) async fn database_at(
         .ok_or_else(|| Error::verbatim("missing PGDATABASE in app environment"))
 }
 
-/// The release that an app had at the given time, if another has replaced it. The events also record changes without a
-/// deployment, such as a restore in place. Each contains two releases, so only recent ones are read first.
+/// The release that an app had at the given time, if another has replaced it.
+///
+/// Events also record changes without a deployment, such as a restore in place, and contain releases that have been
+/// deleted. They are large, so only recent ones are read first. Deployments can outlive their events.
 async fn replaced_release(
     controller: &Controller,
     app: &str,
@@ -83,10 +85,19 @@ async fn replaced_release(
             break;
         }
     }
-    match later.last().and_then(|it| it.data_as::<AppRelease>().ok()?.prev_release?.id) {
-        Some(id) => optional(controller.release(&id).await),
-        None => Ok(None),
-    }
+    let event = later.pop();
+    let mut deployments = controller.deployments(app).await?;
+    deployments.retain(|deployment| {
+        deployment.status == Some(DeploymentStatus::Complete)
+            && deployment.finished_at > Some(Timestamp(at))
+            && event.as_ref().is_none_or(|event| deployment.finished_at < event.created_at)
+    });
+    let next = deployments.into_iter().min_by_key(|deployment| deployment.finished_at);
+    let release = match next.and_then(|deployment| deployment.old_release) {
+        Some(id) => optional(controller.release(&id).await)?,
+        None => None,
+    };
+    Ok(release.or_else(|| event?.data_as::<AppRelease>().ok()?.prev_release))
 }
 
 /// Dumps the database's data at the given time into a file next to the backups, and returns the file's name.

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{App, EventType, META_SYSTEM_APP, Provider, RemovedResource, Resource};
+use appliance_api::provider::{LOCALE_VARIABLE, UNNAMED_LOCALE};
+use controller_api::{
+    App, DatabaseEngine, EventType, META_SYSTEM_APP, Provider, RemovedResource, Resource,
+};
 use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::Row;
 
@@ -82,13 +85,21 @@ pub(crate) async fn update_env(change: &Change<'_>, id: &str, resource: &Resourc
         .await
 }
 
+/// The locale of a PostgreSQL database.
+pub(crate) fn locale(resource: &Resource) -> Option<&str> {
+    let is_postgres = resource.env.contains_key(DatabaseEngine::POSTGRES.marker);
+    resource.env.get(LOCALE_VARIABLE).map(String::as_str).or(is_postgres.then_some(UNNAMED_LOCALE))
+}
+
 pub(crate) async fn delete(change: &Change<'_>, resource: &Resource) -> Result<()> {
     let id = rows::text_of(resource.id.as_ref());
-    // The credentials in `env` are no longer valid.
-    let forget = "UPDATE resources SET deleted_at = now(), env = '{}', used_by = ARRAY( \
+    // The credentials in `env` are no longer valid. Point-in-time recovery still needs the locale.
+    let kept = locale(resource).map(|it| (LOCALE_VARIABLE.to_owned(), it.to_owned()));
+    let env = RESOURCE_ENV.encrypt(change, &BTreeMap::from_iter(kept))?;
+    let forget = "UPDATE resources SET deleted_at = now(), env = $2, used_by = ARRAY( \
            SELECT name FROM app_resources JOIN apps ON apps.id = app_id \
            WHERE resource_id = resources.id ORDER BY name) WHERE id = $1::text::uuid";
-    change.tx().execute(forget, &[&id]).await?;
+    change.tx().execute(forget, &[&id, &env]).await?;
     let unlink = "DELETE FROM app_resources WHERE resource_id = $1::text::uuid";
     execute(change.tx(), unlink, &[&id]).await
 }

@@ -129,7 +129,7 @@ async fn check_restore(
     let name = request.into.get(DATABASE).map_or("", String::as_str);
     let target = find_own(db, caller, service, name).await;
     let target = target.map_err(|error| error.if_not_found(unknown("into")))?;
-    // A removed resource has no variables.
+    // A removed resource lacks this variable.
     if !target.resource.env.contains_key(DATABASE) {
         return Err(unknown("into"));
     }

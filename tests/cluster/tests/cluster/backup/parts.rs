@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{DOMAIN, Platform, on_platform, until};
-use controller_api::{Restore, StoredBackup};
+use controller_api::{Release, Restore, StoredBackup};
 use harness::hosts::Host;
 use kit_backup::age::Identity;
 use kit_storage::test_server::{S3Server, program};
@@ -215,7 +215,7 @@ fn a_replaced_database_keeps_its_role_settings_and_its_history() {
     on_platform("parts4", async |platform| {
         let Some(_s3) = schedule_backups(&platform, None, &[]).await? else { return Ok(()) };
         let red = TeamAdmin::create(&platform, "red")?;
-        red.create_app(APP, &["postgres --dedicated"]).await?;
+        red.create_app(APP, &["postgres --dedicated --locale sv_SE.UTF-8"]).await?;
         red.sql(APP, SETTINGS)?;
         let settings = red.sql(APP, SHOW)?;
         let directory = platform.node.host.dir.join("pg-backups");
@@ -227,13 +227,16 @@ fn a_replaced_database_keeps_its_role_settings_and_its_history() {
         let time = red.sql(APP, "SELECT now()")?;
         red.sql(APP, "INSERT INTO notes VALUES (3)")?;
 
+        let former: Release = serde_json::from_str(&red.run("-a shop release show --json")?)?;
         red.restore("-a shop backup restore --replace --only postgres -y")?;
+        red.run(&format!("-a shop release delete -y {}", former.id.context("no ID")?))?;
         let restored = red.sql(APP, SHOW)?;
         red.run("create --remote= earlier")?;
         let fork = red.flynn(&["-a", "earlier", "pg", "fork", "--at", &time, APP]);
         ensure!(restored == settings && fork.is_ok(), "{restored} for {settings}; {fork:?}");
         ensure!(red.sql(APP, "TABLE notes")? == "1");
         ensure!(red.sql("earlier", "SELECT count(*) FROM \"a, b\".notes")? == "2");
+        ensure!(red.sql("earlier", "SELECT 'z' < 'ä'")? == "t", "the locale was lost");
         Ok(())
     });
 }

@@ -1,6 +1,5 @@
 //! The options of a new database: who may give which, and what its provider is told about them.
 
-use appliance_api::provider::{LOCALE_VARIABLE, UNNAMED_LOCALE};
 use controller_api::{
     App, DatabaseEngine, META_DATABASE_REPLICAS, Provider, Resource, ServerKind, ServerOptions,
 };
@@ -91,11 +90,9 @@ pub(crate) async fn options_like(
     provider: &Provider,
     source: &Resource,
 ) -> Result<ServerOptions> {
-    let is_postgres = source.env.contains_key(DatabaseEngine::POSTGRES.marker);
-    let locale = source.env.get(LOCALE_VARIABLE).cloned();
-    let locale = locale.or_else(|| is_postgres.then(|| UNNAMED_LOCALE.to_owned()));
+    let locale = store::resources::locale(source).map(str::to_owned);
     let mut options = ServerOptions { locale, ..ServerOptions::default() };
-    // The source may be a record in a backup, or a removed one without variables.
+    // The source may be a record in a backup, or a removed one that has only its locale.
     let name = store::team_servers::of_resource(db, provider, &source.external_id).await?;
     let name = name.as_deref().or(source.database_service());
     let servers = super::list(db).await?;
