@@ -122,5 +122,6 @@ for (const dialog of document.querySelectorAll("dialog[data-open]")) /** @type {
 for (const toast of document.querySelectorAll("[data-toast]")) setTimeout(() => toast.remove(), TOAST_MS);
 if ("retry" in document.body.dataset) setTimeout(retry, RETRY_MS);
 updateCommands(document);
-startLiveUpdates();
+// htmx starts at this event. It would ignore an earlier refresh, for whose response all later ones would wait.
+document.addEventListener("DOMContentLoaded", startLiveUpdates);
 startSwitcher();

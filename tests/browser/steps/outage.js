@@ -5,6 +5,8 @@ import assert from "node:assert/strict";
 import { see } from "../harness.js";
 
 const KILL_INTERVAL_MS = 250;
+/** Long enough for an event to arrive before the page has loaded. */
+const SCRIPT_DELAY_MS = 3000;
 
 /**
  * @param {import("../harness.js").Tester} tester
@@ -13,7 +15,9 @@ const KILL_INTERVAL_MS = 250;
 export default async function (tester, page) {
   assert(process.env.FLYNN_HOST_PID, "this step kills processes, so it needs a test host with its own PID namespace");
   tester.expectsFailures = true;
+  await page.route("**/environment.js", (route) => page.waitForTimeout(SCRIPT_DELAY_MS).then(() => route.continue()));
   await page.goto(`/apps/${tester.app}/environment`);
+  await page.unrouteAll();
   await page.context().setOffline(true);
   await see(page, "The connection is lost.");
   await tester.flynn("-a", tester.app, "env", "set", "SET_WHILE_OFFLINE=1");
