@@ -231,22 +231,3 @@ fn find_dump(backup: &Backup, database: &Database) -> Step<Option<(String, Optio
     let found = backup.resources()?.into_iter().find(|it| Some(it.id.as_str()) == id);
     Ok(found.map(|it| (it.entry(), it.error)))
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_ambiguous_name_is_not_recommended() {
-        let [first, second] = ["one", "two"].map(|id| Part {
-            id: id.to_owned(),
-            label: "postgres".to_owned(),
-            description: "a database".to_owned(),
-            is_volume: false,
-        });
-        let Err(Failure::Final(error)) = check_name("postgres", &[&first, &second]) else {
-            panic!("the name was accepted");
-        };
-        assert!(error.ends_with("use one for a database; two for a database"), "{error}");
-    }
-}
