@@ -122,10 +122,11 @@ impl Node {
         }
         self.refuse_writes().await?;
         self.set_primary_password().await?;
-        // The upstream learns the id and generation in the handshake, so an existing connection is closed.
         let name = format!("{}.{}", self.id, following.generation);
         self.call(&["CONFIG", "SET", "replica-announce-ip", &name]).await?;
-        self.call(&["CLIENT", "KILL", "TYPE", "master"]).await?;
+        // The upstream learns this name in the handshake, so the connection must start again. Valkey ignores a `REPLICAOF`
+        // with its current upstream, and `CLIENT KILL` misses a connection that is still in the handshake or the copy.
+        self.call(&["REPLICAOF", "127.0.0.1", "0"]).await?;
         let upstream = &following.upstream;
         self.call(&["REPLICAOF", &upstream.host, &upstream.port.to_string()]).await?;
         self.disconnect_apps().await?;

@@ -118,6 +118,51 @@ async fn a_killed_primary_is_replaced_and_an_emptied_one_does_not_lead() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_is_still_connecting_joins_the_next_generation() {
+    let mut cluster = Cluster::start().await;
+    let [primary, sync, last] = cluster.until_complete().await;
+    // The last server may follow the primary while the sync reconnects.
+    let upstreams = [primary, sync];
+    let delay_copies = async |cluster: &Cluster, seconds: &str| {
+        for upstream in upstreams {
+            let mut admin = cluster.peers[upstream].admin().await.unwrap();
+            admin.call(&["CONFIG", "SET", "repl-diskless-sync-delay", seconds]).await.unwrap();
+        }
+    };
+    delay_copies(&cluster, "3600").await;
+    cluster.peers[last].stop();
+    cluster.peers[last].start();
+    let port = cluster.peers[last].config.port;
+    let until_waiting = async |generation: u64| {
+        until(&format!("the replica waits for its copy in generation {generation}"), async || {
+            let mut info = String::new();
+            for upstream in upstreams {
+                let mut admin = cluster.peers[upstream].admin().await.ok()?;
+                info += &admin.call(&["INFO", "replication"]).await.ok()?;
+            }
+            info.contains(&format!(".{generation},port={port},state=wait_bgsave")).then_some(())
+        })
+        .await;
+    };
+    until_waiting(cluster.state().await.unwrap().generation).await;
+
+    let client = &cluster.discoverd.client;
+    let next = until("the next generation is declared", async || {
+        let meta = client.meta(SERVICE).await.ok()??;
+        let mut state: ClusterState = meta.parse().unwrap();
+        state.generation += 1;
+        client.set_meta(SERVICE, &ServiceMeta::replace(meta.index, &state).unwrap()).await.ok()?;
+        Some(state.generation)
+    });
+    until_waiting(next.await).await;
+
+    delay_copies(&cluster, "0").await;
+    cluster.until_complete().await;
+    let mut replica = cluster.peers[last].admin().await.unwrap();
+    assert_eq!(replica.call(&["GET", "kept"]).await.unwrap(), "yes");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_primary_is_replaced_and_disconnects_its_clients() {
     let cluster = Cluster::start().await;
     let [primary, ..] = cluster.until_complete().await;
