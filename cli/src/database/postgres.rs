@@ -30,6 +30,10 @@ const CHECK_ROWS: &str = "[ \"$(psql -XAtc 'SELECT bool_or(row_security_active(o
 
 const HIDDEN_ROWS: u8 = 77;
 
+/// Makes a dump fail when the server's host loses power, which closes no connections.
+const TCP_TIMEOUTS: &str =
+    "--dbname=keepalives_idle=10 keepalives_interval=5 tcp_user_timeout=30000";
+
 /// Dumps plain SQL without `transaction_timeout`, which older servers reject.
 const PLAIN: &str =
     "set -o pipefail; pg_dump \"$@\" | sed '1,/^SET row_security/{/^SET transaction_timeout = /d}'";
@@ -96,7 +100,7 @@ impl Database {
 }
 
 fn dump(database: &Database, format: &str) -> NewJob {
-    let options = ["--no-owner", "--no-acl", "--encoding=UTF8"];
+    let options = ["--no-owner", "--no-acl", "--encoding=UTF8", TCP_TIMEOUTS];
     if format == "plain" {
         let command = ["-c", PLAIN, "dump", "--format=plain", "--clean", "--if-exists"];
         return database.job("bash", &[&command[..], &options].concat());

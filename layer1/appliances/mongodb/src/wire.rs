@@ -9,6 +9,7 @@ use aws_lc_rs::{digest, hmac, pbkdf2};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
@@ -123,6 +124,11 @@ impl Connection {
         let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
         let stream = connected.map_err(|_| Error::Timeout(CONNECT_TIMEOUT))??;
         stream.set_nodelay(true)?;
+        // Some commands may take hours, and a host that loses power does not close its connections.
+        let (socket, interval) = (SockRef::from(&stream), Duration::from_secs(5));
+        socket
+            .set_tcp_keepalive(&TcpKeepalive::new().with_time(interval).with_interval(interval))?;
+        socket.set_tcp_user_timeout(Some(COMMAND_TIMEOUT))?;
         Ok(Self { stream, timeout: COMMAND_TIMEOUT })
     }
 
@@ -298,6 +304,28 @@ fn prove(password: &Secret, first: &str, nonce: &str, challenge: &str) -> Option
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_long_command_fails_when_the_servers_host_disappears() {
+        let run = async |is_received: bool| {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let address = listener.local_addr().unwrap().to_string();
+            let mut connection = Connection::connect(&address).await.unwrap();
+            connection.timeout = Duration::from_secs(120);
+            let (server, _) = listener.accept().await.unwrap();
+            let disappear = async {
+                if is_received {
+                    server.readable().await.unwrap();
+                }
+                // The BPF instruction `ret #0` drops every packet.
+                let filter = socket2::SockFilter::new(0x06, 0, 0, 0);
+                SockRef::from(&server).attach_filter(&[filter]).unwrap();
+            };
+            let ((), result) = tokio::join!(disappear, connection.admin(json!({"ping": 1})));
+            assert!(matches!(result, Err(Error::Io(_))), "{result:?}");
+        };
+        tokio::join!(run(true), run(false));
+    }
 
     #[test]
     fn a_write_that_was_not_replicated_is_an_error() {

@@ -25,11 +25,15 @@ use crate::server::Installation;
 const STAGED: &str = "staged_";
 const REPLACED: &str = "replaced_";
 const TERMINATE_INTERVAL: Duration = Duration::from_millis(100);
+/// Makes a client fail when the server's host loses power, which closes no connections. Only for clients that send little:
+/// `tcp_user_timeout` also expires while a busy server does not read.
+pub(crate) const TCP_TIMEOUTS: &str =
+    "--dbname=keepalives_idle=10 keepalives_interval=5 tcp_user_timeout=30000";
 
 pub(crate) async fn dump(server: &Connection, name: &str, output: &mut Output) -> Result<()> {
     let mut command = client_tool("pg_dump")?;
     command.args(["--format=custom", "--no-owner", "--encoding=UTF8", "--lock-wait-timeout=60s"]);
-    command.env("PGHOST", &server.host).env("PGPORT", server.port.to_string());
+    command.arg(TCP_TIMEOUTS).env("PGHOST", &server.host).env("PGPORT", server.port.to_string());
     command.env("PGUSER", &server.user).env("PGPASSWORD", &server.password.0);
     output.run(command.env("PGDATABASE", name).env("PGOPTIONS", DUMP_OPTIONS)).await
 }

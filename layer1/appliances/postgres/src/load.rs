@@ -240,6 +240,7 @@ impl Target<'_> {
         config.host(&self.connection.host).port(self.connection.port).dbname(database);
         config.user(user).password(&password.0).options(options).application_name("flynn-restore");
         config.keepalives_idle(std::time::Duration::from_secs(30));
+        config.keepalives_interval(std::time::Duration::from_secs(5));
         sql::connect(self.tasks, config).await
     }
 }

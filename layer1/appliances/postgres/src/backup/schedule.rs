@@ -68,8 +68,7 @@ async fn renew(context: &Context) -> Result<(), BackupError> {
 async fn take_base(context: &Context, dir: PathBuf) -> Result<(), BackupError> {
     let start = context.head().await?.segment;
     let options = ["--format=tar", "--compress=1", "--wal-method=none", "--checkpoint=fast"];
-    // Without keepalives, the loss of the primary's host would be noticed after hours.
-    let more = ["--dbname=keepalives_idle=30", "--no-manifest", "--no-sync", "--pgdata"];
+    let more = [crate::dumps::TCP_TIMEOUTS, "--no-manifest", "--no-sync", "--pgdata"];
     context.client("pg_basebackup").args(options).args(more).args([&dir]).run().await?;
     let base = Base { finished: context.head().await?.time, start };
     context.wait_for_archive(base.finished).await?;

@@ -10,7 +10,8 @@ use crate::privileges::privileges;
 use crate::server::Server;
 use crate::support::{PASSWORD, connection, query, superuser};
 
-const BACKUP: &str = include_str!("../../../../controller/src/integrations/backup/dump.sh");
+pub(crate) const BACKUP: &str =
+    include_str!("../../../../controller/src/integrations/backup/dump.sh");
 /// What the schema `stale` has that cannot be recreated. The comment of the index is one more warning.
 const STALE: [&str; 7] = [
     "stale_check",

@@ -11,6 +11,7 @@ mod engine;
 mod full_disk;
 mod load;
 mod long_queries;
+mod lost_host;
 mod moves;
 mod privileges;
 mod replicas;

@@ -4,21 +4,23 @@ export PGDATABASE=${2:-postgres}
 # The owner of a database can change these for every session in it.
 export PGOPTIONS='-c role=none -c search_path=pg_catalog -c local_preload_libraries='
 PGOPTIONS+=' -c statement_timeout=0 -c idle_session_timeout=0'
+# A host that loses power does not close its connections. libpq has no variables for these parameters.
+timeouts='--dbname=keepalives_idle=10 keepalives_interval=5 tcp_user_timeout=30000'
 
 dump() {
-  pg_dump --create --encoding=UTF8 --lock-wait-timeout=60s "$@" | gzip -4
+  pg_dump "$timeouts" --create --encoding=UTF8 --lock-wait-timeout=60s "$@" | gzip -4
 }
 
 case $1 in
 list)
-  psql -AtX -c "SELECT coalesce(json_agg(json_build_object('name', datname, 'owner', pg_get_userbyid(datdba))
+  psql "$timeouts" -AtX -c "SELECT coalesce(json_agg(json_build_object('name', datname, 'owner', pg_get_userbyid(datdba))
     ORDER BY datname), '[]') FROM pg_database
     WHERE datallowconn AND datname NOT IN ('postgres', 'template0', 'template1')"
   ;;
 roles)
   # The server that loads them has some of the roles already.
   # shellcheck disable=SC2016
-  pg_dumpall --globals-only |
+  pg_dumpall "$timeouts" --globals-only |
     sed -E 's/^CREATE ROLE .*;$/DO $$BEGIN & EXCEPTION WHEN duplicate_object THEN NULL; END$$;/' | gzip -4
   ;;
 database)
@@ -27,11 +29,11 @@ database)
 blobstore)
   # The names and the contents of files must come from one snapshot, which this session holds. The output is the IDs of
   # the files in buckets and the dump, each after its length in 20 digits, and then the contents in the database.
-  coproc psql -qAtX -v ON_ERROR_STOP=1
+  coproc psql "$timeouts" -qAtX -v ON_ERROR_STOP=1
   echo 'BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT pg_export_snapshot();' >&"${COPROC[1]}"
   read -r snapshot <&"${COPROC[0]}"
   ids=$(
-    psql -qAtX -v ON_ERROR_STOP=1 -v "snapshot=$snapshot" <<'SQL'
+    psql "$timeouts" -qAtX -v ON_ERROR_STOP=1 -v "snapshot=$snapshot" <<'SQL'
 BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
 SET TRANSACTION SNAPSHOT :'snapshot';
 SELECT string_agg(replace(file_id::text, '-', ''), '') FROM public.files
@@ -44,7 +46,7 @@ SQL
   printf '%020d' "$(stat -c %s "$file")"
   cat "$file"
   rm "$file"
-  psql -qX -v ON_ERROR_STOP=1 -v "snapshot=$snapshot" <<'SQL'
+  psql "$timeouts" -qX -v ON_ERROR_STOP=1 -v "snapshot=$snapshot" <<'SQL'
 BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY;
 SET TRANSACTION SNAPSHOT :'snapshot';
 COPY (
