@@ -143,7 +143,7 @@ impl App {
         print(&["-a", self.name, "resource", "operations", "--json"]);
         let servers = servers(&cluster.platform).unwrap_or_default();
         let names = servers.iter().map(|server| server.name.as_str());
-        for app in names.chain([self.name, "controller", "scheduler"]) {
+        for app in names.chain([self.name, "controller", "postgres", "scheduler"]) {
             print(&["-a", app, "ps", "--all"]);
             print(&["-a", app, "log", "-n", "200"]);
         }
