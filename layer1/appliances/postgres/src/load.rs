@@ -6,6 +6,7 @@
 
 mod adapt;
 mod cluster;
+mod connection;
 mod downgrade;
 mod lexer;
 mod roles;
@@ -237,10 +238,8 @@ impl Target<'_> {
         options: &str,
     ) -> Result<Client, SqlError> {
         let mut config = tokio_postgres::Config::new();
-        config.host(&self.connection.host).port(self.connection.port).dbname(database);
+        config.dbname(database);
         config.user(user).password(&password.0).options(options).application_name("flynn-restore");
-        config.keepalives_idle(std::time::Duration::from_secs(30));
-        config.keepalives_interval(std::time::Duration::from_secs(5));
-        sql::connect(self.tasks, config).await
+        connection::connect(self.tasks, self.connection, config).await
     }
 }

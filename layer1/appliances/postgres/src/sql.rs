@@ -10,7 +10,7 @@ use tokio_postgres::{Client, Config, NoTls};
 use crate::replication::REVISION;
 
 /// Timeout for a connection and for an answer.
-const TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a promotion may take. The server replays what it has received first.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -20,6 +20,9 @@ pub enum SqlError {
     /// The server did not answer in time.
     #[error("no response within {TIMEOUT:?}")]
     Timeout,
+    /// No TCP connection could be opened.
+    #[error("the server is unreachable")]
+    Unreachable(#[from] std::io::Error),
     /// The server returned an error.
     #[error("the server returned an error")]
     Server(#[from] tokio_postgres::Error),
@@ -38,11 +41,24 @@ pub(crate) async fn connect_local(
 }
 
 /// Connects and drives the connection in a task.
-pub(crate) async fn connect(tasks: &Tasks, mut config: Config) -> Result<Client, SqlError> {
+pub(crate) async fn connect(tasks: &Tasks, config: Config) -> Result<Client, SqlError> {
+    connect_until(tasks, config, std::future::pending()).await
+}
+
+/// Like [`connect`], but closes the connection when `lost` completes.
+pub(crate) async fn connect_until(
+    tasks: &Tasks,
+    mut config: Config,
+    lost: impl Future<Output = ()> + Send + 'static,
+) -> Result<Client, SqlError> {
     config.connect_timeout(TIMEOUT);
     let (client, connection) = with_timeout(config.connect(NoTls)).await?;
     tasks.spawn_until_stop("postgres-connection", async move {
-        if let Err(error) = connection.await {
+        let result = tokio::select! {
+            result = connection => result,
+            () = lost => return,
+        };
+        if let Err(error) = result {
             tracing::debug!(%error, "a connection to the database server was closed");
         }
     });

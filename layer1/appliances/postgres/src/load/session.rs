@@ -183,7 +183,7 @@ impl Session {
     }
 
     pub(super) fn warn(&mut self, sql: &str, error: &tokio_postgres::Error) {
-        if self.client.is_closed() {
+        if self.client.is_closed() || error.is_closed() {
             return self.fail(sql, error);
         }
         let cause = self.report.cause(error);
