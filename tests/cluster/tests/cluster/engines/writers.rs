@@ -107,13 +107,16 @@ impl Writers {
         let requests = self.requests();
         let counted = requests.iter().filter(|it| it.time.end > since && Some(it.host) != failed);
         let (acknowledged, rest): (Vec<_>, Vec<_>) = counted.partition(|it| it.result.is_ok());
+        let last_failure = rest.last().map(|it| it.time.end);
         let mut errors = BTreeMap::<_, Vec<_>>::new();
         for request in rest {
             let cause = request.result.clone().unwrap_err();
             errors.entry(cause).or_default().push(request.time.end - since);
         }
-        let times: Vec<_> =
+        let mut times: Vec<_> =
             [since].into_iter().chain(acknowledged.iter().map(|it| it.time.end)).collect();
+        // A pause that has not ended yet counts too.
+        times.extend(last_failure.filter(|time| Some(time) > times.last()));
         let pause = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
         Summary { pause, written: acknowledged.len(), errors }
     }
@@ -121,7 +124,7 @@ impl Writers {
 
 #[derive(Debug)]
 pub(super) struct Summary {
-    /// The longest time between two acknowledged writes.
+    /// The longest time without an acknowledged write.
     pub(super) pause: Duration,
     written: usize,
     /// The times of the failures, by cause.
