@@ -381,7 +381,7 @@ mod tests {
         fs::write(files.join("large"), "kept").unwrap();
 
         // As a start of the machine leaves it.
-        Disk::of(&path.join(&id)).unmount();
+        Disk::of(&path.join(&id)).flush_and_unmount().unwrap();
         let volumes = Volumes::open(path.clone(), store).unwrap();
         for _ in 0..2 {
             let files = volumes.path_for(&id, (5000, 5000)).await.unwrap().unwrap();

@@ -111,18 +111,24 @@ impl Disk {
         Ok(Layout { block_size: Some(disk.f_bsize), bytes_per_inode })
     }
 
-    /// Grows the disk of an import in place, and mounts it again. A crash discards the import anyway.
-    pub(super) fn grow_in_place(&self, size: Bytes) -> Result<(), VolumeError> {
+    /// Unlike [`unmount`](Self::unmount), leaves an image that is complete and no longer changes.
+    pub(super) fn flush_and_unmount(&self) -> io::Result<()> {
         // This flushes the journal, also if a starting job has copied the mount. It fails while a child of the daemon
         // that has not called exec yet has a closed file still open.
         let mut attempts = 1..REMOUNT_ATTEMPTS;
         while let Err(error) = self.remount(MountFlags::RDONLY) {
             if error.kind() != io::ErrorKind::ResourceBusy || attempts.next().is_none() {
-                return Err(error.into());
+                return Err(error);
             }
             std::thread::sleep(REMOUNT_PAUSE);
         }
         self.unmount();
+        Ok(())
+    }
+
+    /// Grows the disk of an import in place, and mounts it again. A crash discards the import anyway.
+    pub(super) fn grow_in_place(&self, size: Bytes) -> Result<(), VolumeError> {
+        self.flush_and_unmount()?;
         let image = File::options().write(true).open(&self.image)?;
         extend(&image, size)?;
         // The file system is new and clean. Without -f, resize2fs would insist on a check.

@@ -140,7 +140,10 @@ mod tests {
             }
             write(&volumes, "large", 20 * MB).await.unwrap();
         }
-        Disk::of(&volumes.dir.join("v")).unmount();
+        let disk = Disk::of(&volumes.dir.join("v"));
+        // A child of another test can hold such a descriptor until it calls exec.
+        let _inherited = fs::File::open(disk.mount_point()).unwrap();
+        disk.flush_and_unmount().unwrap();
         let volumes = Volumes::open(volumes.dir, store).unwrap();
         assert_eq!(volumes.get("v").await.unwrap().size, 48 * MB);
         assert_eq!(files(&volumes).await, [("kept".into(), 4), ("large".into(), 20 * MB)]);
