@@ -226,7 +226,7 @@ impl Disk {
         self.mount()?;
         // It stays if e2fsck has put files there.
         drop(fs::remove_dir(self.mount_point.join("lost+found")));
-        Ok(())
+        File::open(&self.mount_point)?.sync_all()
     }
 
     /// Ends the read-only state that [`fill_copy`](Self::fill_copy) leaves.

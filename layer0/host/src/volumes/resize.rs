@@ -176,6 +176,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_power_cut_after_an_offline_resize_adds_no_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = create(dir.path(), &Store::open(dir.path()).unwrap(), 16 * MB).await;
+        volumes.grow("v", 24 * MB, false).await.unwrap();
+        volumes.finish_resize("v", async { false }).await.unwrap();
+        let (image, on_disk) = (volumes.dir.join("v/disk.img"), dir.path().join("on-disk"));
+        fs::copy(&image, &on_disk).unwrap();
+        Disk::of(&volumes.dir.join("v")).unmount();
+        fs::rename(on_disk, image).unwrap();
+        assert_eq!(files(&volumes).await, [("kept".into(), 4)]);
+        volumes.destroy("v").await.unwrap();
+    }
+
+    #[tokio::test]
     async fn a_volume_without_a_size_is_not_resized() {
         let dir = tempfile::tempdir().unwrap();
         let volumes = create(dir.path(), &Store::open(dir.path()).unwrap(), 0).await;
