@@ -4,7 +4,7 @@ mod usage;
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use cluster_tests::{Cluster, Node, on_cluster, until};
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
@@ -48,13 +48,21 @@ fn no_write_is_lost_among_operations_and_faults() {
         let mut apps = apps::deploy(&cluster).await?;
         let (mut random, started) = (StdRng::seed_from_u64(seed), Instant::now());
         note(&format!("at the start: {}", Usage::measure(&cluster)?));
+        let mut failures = Vec::new();
         for round in 1.. {
             for step in plan_round(&mut random, &apps) {
                 let name =
                     format!("{:?} of {}, {:?}", step.operation, apps[step.app].name, step.fault);
                 note(&name);
-                let result = run_step(&mut cluster, &mut apps, step).await;
-                result.inspect_err(|_| apps[step.app].print_state(&cluster)).context(name)?;
+                if let Err(error) = run_step(&mut cluster, &mut apps, step).await {
+                    note(&format!("  FAILED: {error:#}"));
+                    apps[step.app].print_state(&cluster);
+                    failures.push(format!("{name}: {error:#}"));
+                    // Some defects take hours to appear, so the run continues if all apps recover.
+                    for app in &apps {
+                        app.verify(&cluster).await.with_context(|| failures.join("\n"))?;
+                    }
+                }
             }
             note(&format!("after round {round}: {}", Usage::measure(&cluster)?));
             if started.elapsed() >= duration {
@@ -66,6 +74,7 @@ fn no_write_is_lost_among_operations_and_faults() {
             total.pause = app.longest_pause;
             note(&format!("{} in total: {total}", app.name));
         }
+        ensure!(failures.is_empty(), "{}", failures.join("\n"));
         Ok(())
     });
 }
