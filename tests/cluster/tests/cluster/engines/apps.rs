@@ -67,7 +67,8 @@ pub(super) async fn deploy(cluster: &Cluster) -> anyhow::Result<Vec<App>> {
     postgres.flynn(platform, &["resource", "add", "postgres"])?;
     platform.sql(POSTGRES.app, "CREATE TABLE items (item text)")?;
     let volume = Example::with_app_name(platform, SOURCE, VOLUME_APP)?;
-    volume.flynn(platform, &["volume", "add", "--size", "64MB", "web:/data"])?;
+    // Each move keeps a copy for a week, and database moves need most of the free disk space.
+    volume.flynn(platform, &["volume", "add", "--size", "16MB", "web:/data"])?;
     for example in [postgres, volume] {
         example.git(platform, &["push", "flynn", "main"])?;
         examples.push(example);
