@@ -128,6 +128,15 @@ const TABLE: &[Row] = &[
         also: None,
         effect: "processes without capabilities cannot bind low ports",
     },
+    // About 100 s, the minimum that RFC 1122 recommends. Keepalives do not help while data is unacknowledged, and
+    // `TCP_USER_TIMEOUT` would also disconnect a peer that only stops reading.
+    Row {
+        scope: Scope::Job,
+        path: "net/ipv4/tcp_retries2",
+        value: "8",
+        also: None,
+        effect: "a database server keeps the locks of a lost client for 15 minutes",
+    },
     Row {
         scope: Scope::Job,
         path: "net/ipv6/conf/LINK/disable_ipv6",

@@ -9,6 +9,7 @@ mod databases;
 mod fastpath;
 mod floating_ip;
 mod life_cycle;
+mod lost_peers;
 mod reachability;
 mod short_names;
 mod sources;
