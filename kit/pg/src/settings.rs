@@ -13,7 +13,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// power.
 const SILENCE: Duration = Duration::from_secs(6);
 /// The server's time limit for the acknowledgement of a response. TCP sends no keepalives while it retransmits, so a
-/// client that loses power in a transaction would otherwise keep its locks for 15 minutes.
+/// client that loses power in a transaction would otherwise keep its locks for 100 s or longer.
 const CLIENT_SILENCE: Duration = Duration::from_secs(30);
 /// Time limit for a statement, which the server enforces.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);

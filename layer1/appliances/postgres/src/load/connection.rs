@@ -1,7 +1,7 @@
 //! Connections that close when the server's host disappears, but wait for a busy server.
 //!
 //! Socket options cannot tell the two apart. TCP sends no keepalives while data is unacknowledged, and retransmits
-//! for about 15 minutes. `TCP_USER_TIMEOUT` also expires when the server does not read, for example while `COPY` waits
+//! for 100 s or longer. `TCP_USER_TIMEOUT` also expires when the server does not read, for example while `COPY` waits
 //! for a lock. So the host is probed with new connections, which its kernel accepts regardless of the session's state.
 
 use std::io::ErrorKind;

@@ -155,7 +155,7 @@ fn sysctl(entry: &str) -> Class {
             Noted("every user of a job can already ping and listen on any port")
         }
         _ if name == "net.core.somaxconn" || name.starts_with("net.ipv4.tcp_") => {
-            Noted("ignored: the kernel's defaults apply")
+            Noted("ignored: the platform's settings apply")
         }
         _ => Refused("jobs cannot set kernel parameters", REMOVE),
     }
