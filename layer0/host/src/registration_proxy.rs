@@ -14,7 +14,7 @@ use axum::response::Response;
 use axum::routing::{get, put};
 use axum::{Extension, Router};
 use discoverd_api::{Client, DiscoverdError, Instance, Servers, ServiceConfig, ServiceMeta};
-use futures_util::StreamExt as _;
+use futures_util::{Stream, StreamExt as _, stream};
 use host_api::{DEFAULT_TEAM, INSTANCE_TEAM, Job, is_platform_service};
 use host_network::Subnet;
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -368,9 +368,13 @@ async fn look_up(
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or("*/*");
     let forward = async {
         let http = kit_http::Client::builder_any(caller.servers.urls().iter().cloned()).build()?;
-        http.send_raw(Request::get(uri.path()).header(ACCEPT, accept)?).await
+        let local = http.base().clone();
+        let found = http.send_raw(Request::get(uri.path()).header(ACCEPT, accept)?).await?;
+        Ok((found, local, http.base().clone()))
     };
-    let found = forward.await.map_err(|error: ClientError| refusal(&error.into()))?;
+    let (found, local, current) =
+        forward.await.map_err(|error: ClientError| refusal(&error.into()))?;
+    let detour = (current != local && kit_http::wants_sse(&headers)).then_some((local, current));
     let mut response = Response::new(Body::empty());
     *response.status_mut() = found.status();
     if let Some(kind) = found.headers().get(CONTENT_TYPE) {
@@ -379,7 +383,7 @@ async fn look_up(
     // Another team may register in the service while the response is being sent.
     let lookup = Arc::new((caller, service, open));
     let mut scanner = TeamScanner::default();
-    let chunks = found.into_stream(None).then(move |chunk| {
+    let chunks = until_failback(found.into_stream(None), detour).then(move |chunk| {
         let lookup = lookup.clone();
         let names_team = chunk.as_ref().is_ok_and(|chunk| scanner.may_name_team(chunk));
         async move {
@@ -396,6 +400,22 @@ async fn look_up(
     });
     *response.body_mut() = Body::from_stream(chunks);
     Ok(response)
+}
+
+/// A stream from another host would stay silent if that host failed, which is when a database needs its events. So it
+/// ends once the local server has all that was sent, and the job's watch reconnects. `detour` has both servers, the
+/// local one first.
+fn until_failback<S: Stream>(chunks: S, detour: Option<(Uri, Uri)>) -> impl Stream<Item = S::Item> {
+    stream::unfold((Box::pin(chunks), detour), |(mut chunks, detour)| async move {
+        let chunk = match &detour {
+            None => chunks.next().await,
+            Some((local, remote)) => tokio::select! {
+                chunk = chunks.next() => chunk,
+                () = discoverd_api::until_caught_up(local, remote) => None,
+            },
+        };
+        Some((chunk?, (chunks, detour)))
+    })
 }
 
 /// Finds the chunks of a response that may name a team other than the default one. Jobs of the default team get

@@ -53,21 +53,33 @@ impl std::fmt::Debug for Failback {
 impl Detour {
     async fn reopen(self) -> EventStream {
         loop {
-            tokio::time::sleep(INTERVAL).await;
-            if let Some(stream) = self.try_reopen().await {
+            until_caught_up(&self.first, &self.current).await;
+            if let Some(first) = client(&self.first)
+                && let Ok(stream) = first.events(&self.path, None).await
+            {
                 return stream;
             }
         }
     }
+}
 
-    async fn try_reopen(&self) -> Option<EventStream> {
-        let first = client(&self.first)?;
-        index(&first).await?;
-        if let Some(seen) = index(&client(&self.current)?).await {
+/// Waits until `server` is in contact with the leader, and has the changes that `other` had a second earlier, if that
+/// one responds.
+pub async fn until_caught_up(server: &Uri, other: &Uri) {
+    let check = || async {
+        let server = client(server)?;
+        index(&server).await?;
+        if let Some(seen) = index(&client(other)?).await {
             tokio::time::sleep(INTERVAL).await;
-            index(&first).await.filter(|index| *index >= seen)?;
+            index(&server).await.filter(|index| *index >= seen)?;
         }
-        first.events(&self.path, None).await.ok()
+        Some(())
+    };
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        if check().await.is_some() {
+            return;
+        }
     }
 }
 

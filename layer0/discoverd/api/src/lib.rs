@@ -20,6 +20,7 @@ mod watch;
 
 pub use client::{Client, DiscoverdError};
 pub use event::{Event, EventKind};
+pub use failback::until_caught_up;
 pub use heartbeat::Heartbeat;
 pub use instance::{Instance, InstanceError, InstanceId, instance_id};
 pub use leaders::Leaders;

@@ -7,14 +7,17 @@ use std::sync::{Arc, Mutex};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::{get, put};
+use futures_util::{StreamExt as _, stream};
 use host_api::{
     DiscoverdConfig, EventKind, HostClient, Job, JobOwner, META_TEAM, NetworkConfig, Port, Service,
 };
+use kit_http::sse;
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpSocket, TcpStream};
 
-use crate::mock_host::{BRIDGE, JOB_IP, Machine, TIMEOUT, kinds_until};
+use crate::mock_host::{BRIDGE, JOB_IP, Machine, Running, TIMEOUT, kinds_until};
 
 const APP_ID: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 
@@ -46,10 +49,13 @@ fn discoverd(tasks: &Tasks, listener: tokio::net::TcpListener) -> (String, Writt
             _ => json!([]),
         })
     };
+    let watch =
+        async || sse::response(stream::iter([sse::Event::data("1")]).chain(stream::pending()));
     let routes = Router::new()
+        .route("/ping", get(async || [(discoverd_api::INDEX_HEADER, "1")]))
         .route("/services/{service}/instances/{id}", put(instance))
         .route("/services/{service}/instances", get(instances))
-        .route("/services/{service}", put(async || ()))
+        .route("/services/{service}", put(async || ()).get(watch))
         .route("/services/{service}/meta", put(async || axum::Json(json!({"index": 7}))))
         .route("/services/{service}/leader", get(async || "{}"));
     let routes = kit_http::finish(routes.with_state(written.clone()));
@@ -75,21 +81,31 @@ fn registration(service: &str, addr: &str) -> String {
 
 /// Sends a request from this address, and returns the status.
 async fn ask(from: Ipv4Addr, server: SocketAddr, request: &str) -> u16 {
-    let ask = async {
+    let response = read_response(send(from, server, request).await).await;
+    response.split(' ').nth(1).unwrap().parse().unwrap()
+}
+
+async fn read_response(mut stream: TcpStream) -> String {
+    let mut response = String::new();
+    let read = tokio::time::timeout(TIMEOUT, stream.read_to_string(&mut response)).await;
+    read.expect("the response ends").unwrap();
+    response
+}
+
+async fn send(from: Ipv4Addr, server: SocketAddr, request: &str) -> TcpStream {
+    let send = async {
         loop {
-            let socket = tokio::net::TcpSocket::new_v4().unwrap();
+            let socket = TcpSocket::new_v4().unwrap();
             socket.bind(SocketAddr::from((from, 0))).unwrap();
             // The proxy starts shortly after the network was configured.
             if let Ok(mut stream) = socket.connect(server).await {
                 stream.write_all(request.as_bytes()).await.unwrap();
-                let mut answer = String::new();
-                stream.read_to_string(&mut answer).await.unwrap();
-                return answer.split(' ').nth(1).unwrap().parse().unwrap();
+                return stream;
             }
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(TIMEOUT, ask).await.unwrap()
+    tokio::time::timeout(TIMEOUT, send).await.unwrap()
 }
 
 #[tokio::test]
@@ -218,26 +234,21 @@ async fn a_job_reaches_no_service_of_the_platform_or_of_another_team() {
     }
 }
 
-#[tokio::test]
-async fn a_database_server_manages_only_its_own_service() {
-    let (bridge, tasks) = (Ipv4Addr::new(127, 77, 2, 1), Tasks::root("test"));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, written) = discoverd(&tasks, listener);
-    let machine = Machine::new();
+/// Starts a host with this bridge and discoverd, and on it the job of a team's database server.
+async fn start_server(machine: &Machine, bridge: Ipv4Addr, url: String, service: &str) -> Running {
     let host = machine.start().await;
     let network = NetworkConfig { subnet: format!("{bridge}/24"), ..NetworkConfig::default() };
     host.client.configure_network(&network).await.unwrap();
     let config = DiscoverdConfig { url, ..DiscoverdConfig::default() };
     host.client.configure_discoverd(&config).await.unwrap();
-    let own = format!("mongodb-{APP_ID}");
     let mut job = machine.job("host1-server", &["wait", ""]).await;
     (job.config.host_network, job.partition) = (false, "user".to_owned());
     job.config.ports = vec![Port { port: 27017, proto: "tcp".to_owned(), service: None }];
     for (key, value) in [
-        ("app_name", own.as_str()),
+        ("app_name", service),
         ("app", APP_ID),
         ("team", "database.1"),
-        ("database-server", own.as_str()),
+        ("database-server", service),
         ("database-team", "retail"),
     ] {
         job.metadata.insert(format!("flynn-controller.{key}"), value.to_owned());
@@ -245,6 +256,17 @@ async fn a_database_server_manages_only_its_own_service() {
     let mut events = host.client.events(Some(&job.id)).await.unwrap();
     host.client.add_job(&job).await.unwrap();
     kinds_until(&mut events, EventKind::Start).await;
+    host
+}
+
+#[tokio::test]
+async fn a_database_server_manages_only_its_own_service() {
+    let (bridge, tasks) = (Ipv4Addr::new(127, 77, 2, 1), Tasks::root("test"));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, written) = discoverd(&tasks, listener);
+    let machine = Machine::new();
+    let own = format!("mongodb-{APP_ID}");
+    let host = start_server(&machine, bridge, url, &own).await;
 
     let (proxy, addr) = (SocketAddr::from((bridge, 1111)), format!("{JOB_IP}:27017"));
     let state = |service: &str, bytes: usize| {
@@ -285,6 +307,31 @@ async fn a_database_server_manages_only_its_own_service() {
         written.lock().unwrap().iter().find(|(name, _)| *name == own).cloned().unwrap();
     assert_eq!(instance["meta"]["FLYNN_JOB_ID"], "host1-server");
     assert!(instance["meta"]["FLYNN_TEAM"].is_null(), "its clients could not resolve it");
+    host.stop_with_jobs().await;
+    tasks.stop();
+}
+
+#[tokio::test]
+async fn a_watch_leaves_another_hosts_discoverd_when_the_local_one_starts() {
+    let (bridge, tasks) = (Ipv4Addr::new(127, 77, 3, 1), Tasks::root("test"));
+    // It refuses connections until it listens.
+    let local = TcpSocket::new_v4().unwrap();
+    local.bind(SocketAddr::from((Ipv4Addr::LOCALHOST, 0))).unwrap();
+    let (remote, _) =
+        discoverd(&tasks, tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let machine = Machine::new();
+    let url = format!("http://{},{remote}", local.local_addr().unwrap());
+    let service = format!("mongodb-{APP_ID}");
+    let host = start_server(&machine, bridge, url, &service).await;
+
+    let request = format!(
+        "GET /services/{service} HTTP/1.1\r\nhost: x\r\nconnection: close\r\naccept: text/event-stream\r\n\r\n"
+    );
+    let watch = send(JOB_IP, SocketAddr::from((bridge, 1111)), &request).await;
+    watch.peek(&mut [0]).await.unwrap();
+    discoverd(&tasks, local.listen(16).unwrap());
+    let response = read_response(watch).await;
+    assert!(response.starts_with("HTTP/1.1 200") && response.contains("data: 1"), "{response}");
     host.stop_with_jobs().await;
     tasks.stop();
 }
