@@ -167,7 +167,10 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("remote owners", crate::remote_owners::follow(host.clone()));
     tasks.spawn_until_stop("host credential", crate::credential::distribute(host.clone()));
     let owner = host.clone();
-    tasks.spawn_until_stop("expire jobs", async move { owner.jobs.keep_expiring().await });
+    tasks.spawn_until_stop(
+        "expire jobs",
+        async move { owner.jobs.keep_expiring(&owner.volumes).await },
+    );
     tasks.spawn_until_stop("CPU weights", crate::cpu_weights::keep_adjusting(host.clone()));
     tasks.spawn_until_stop("memory pressure", crate::memory_pressure::keep_relieving(host.clone()));
     crate::floating_ip::start(&host);

@@ -1,11 +1,11 @@
 //! The jobs of this host with their state and reservations. Every change is stored before it is
 //! reported. Nothing is started or stopped here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use host_api::{ActiveJob, Event, EventKind, Job, JobStatus, Timestamp};
+use host_api::{ActiveJob, Event, EventKind, Job, JobStatus, META_PREDECESSOR, Timestamp};
 use host_job::{
     Change, EndedJob, JobState, KEPT_PER_APP, KEPT_PER_HOST, Ledger, NotEnoughMemory, Reservation,
     Status, evictions, expired_jobs,
@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, broadcast, watch};
 
 use crate::store::{JOBS, OLD_JOBS, Store, StoreError};
+use crate::volumes::Volumes;
 
 /// How many events a slow subscriber may miss before its stream ends with an error.
 const EVENT_QUEUE: usize = 1024;
@@ -234,7 +235,7 @@ impl Jobs {
             }
             advance(&entry.phase, Phase::Cleaned);
         }
-        let displaced = evictions(&ended_jobs(&inner), KEPT_PER_APP);
+        let displaced = evictions(&ended_jobs(&inner, |_| true), KEPT_PER_APP);
         self.evict(&mut inner, displaced).await?;
         let now = self.clock.wall();
         let is_due = now.since_epoch().saturating_sub(inner.history_swept.since_epoch())
@@ -261,28 +262,31 @@ impl Jobs {
     }
 
     /// Removes expired jobs from the list, for as long as the daemon runs.
-    pub(crate) async fn keep_expiring(&self) {
+    pub(crate) async fn keep_expiring(&self, volumes: &Volumes) {
         loop {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
-            let ended = ended_jobs(&*self.inner.lock().await);
-            let expired = expired_jobs(&ended, KEPT_PER_HOST, self.clock.wall());
-            // One at a time, so that requests wait for at most one write.
-            for id in expired.into_iter().take(EXPIRED_AT_ONCE) {
-                if let Err(error) = self.evict(&mut *self.inner.lock().await, vec![id]).await {
-                    tracing::warn!(%error, "cannot remove old jobs from the list, retrying");
-                    break;
-                }
+            let existing = volumes.list().await.into_iter().map(|volume| volume.id).collect();
+            if let Err(error) = self.expire(&existing).await {
+                tracing::warn!(%error, "cannot remove old jobs from the list, retrying");
             }
         }
+    }
+
+    async fn expire(&self, volumes: &BTreeSet<String>) -> Result<(), StoreError> {
+        let ended = ended_jobs(&*self.inner.lock().await, |id| volumes.contains(id));
+        let expired = expired_jobs(&ended, KEPT_PER_HOST, self.clock.wall());
+        // One at a time, so that requests wait for at most one write.
+        for id in expired.into_iter().take(EXPIRED_AT_ONCE) {
+            self.evict(&mut *self.inner.lock().await, vec![id]).await?;
+        }
+        Ok(())
     }
 
     async fn evict(&self, inner: &mut Inner, jobs: Vec<JobId>) -> Result<(), StoreError> {
         for id in jobs {
             if let Some(entry) = inner.jobs.get(&id) {
-                let active = &entry.record.active;
                 // The restart of a job needs its complete record.
-                let comes_back = active.job.resurrect && !active.force_stop;
-                let record = if comes_back {
+                let record = if is_restarted(&entry.record.active) {
                     Record::clone(&entry.record)
                 } else {
                     without_environment(&entry.record)
@@ -360,18 +364,26 @@ impl Jobs {
 }
 
 /// The jobs that can leave the list. Those that a host or a scheduler may start again from their record never expire.
-/// Neither do those with a data volume, whose owner `flynn-host disk` reads from the list.
-fn ended_jobs(inner: &Inner) -> Vec<EndedJob> {
-    let cleaned = inner.jobs.values().filter(|entry| entry.record.cleaned);
-    let ended = cleaned.map(|entry| {
-        let ActiveJob { job, force_stop, ended_at, .. } = &entry.record.active;
+/// Neither do those whose data volume exists, because `flynn-host disk` reads its owner from the list.
+fn ended_jobs(inner: &Inner, volume_exists: impl Fn(&str) -> bool) -> Vec<EndedJob> {
+    let all = || inner.jobs.values().map(|entry| &entry.record);
+    let replaced: BTreeSet<&str> =
+        all().filter_map(|record| record.active.job.meta(META_PREDECESSOR)).collect();
+    let restarted = all().filter(|record| is_restarted(&record.active));
+    let restarted: BTreeSet<&str> = restarted.map(|record| record.active.job.id.as_str()).collect();
+    let ended = all().filter(|record| record.cleaned).map(|record| {
+        let ActiveJob { job, force_stop, ended_at, .. } = &record.active;
         let at = ended_at.wall().unwrap_or_default();
         let listed_for = if *force_stop { LISTED_AFTER_STOP } else { LISTED_AFTER_EXIT };
         // A schedule may start a one-off job with a shared volume every minute.
         let has_type = job.meta("flynn-controller.type").is_some();
         let mut volumes = job.config.volumes.iter();
-        let has_data = volumes.any(|it| !it.delete_on_stop && (has_type || !it.shared));
-        let expires = !job.resurrect && job.partition != "system" && !has_data;
+        let has_data = volumes
+            .any(|it| !it.delete_on_stop && (has_type || !it.shared) && volume_exists(&it.volume));
+        let is_due = is_restarted(&record.active) && !replaced.contains(job.id.as_str());
+        // A job leaves after its predecessor, which would otherwise be restarted a second time.
+        let is_successor = job.meta(META_PREDECESSOR).is_some_and(|id| restarted.contains(id));
+        let expires = job.partition != "system" && !has_data && !is_due && !is_successor;
         EndedJob {
             job: job.id.clone(),
             app: job.config.env.get(ENV_APP).cloned().unwrap_or_default(),
@@ -380,6 +392,11 @@ fn ended_jobs(inner: &Inner) -> Vec<EndedJob> {
         }
     });
     ended.collect()
+}
+
+/// Whether the host starts a successor when the job exits.
+fn is_restarted(active: &ActiveJob) -> bool {
+    active.job.resurrect && !active.force_stop
 }
 
 /// Moves to a later phase; never back.
@@ -488,6 +505,7 @@ fn write_state(active: &mut ActiveJob, state: &JobState) {
 
 #[cfg(test)]
 mod tests {
+    use host_api::VolumeBinding;
     use kit_clock::SystemClock;
 
     use super::*;
@@ -528,5 +546,47 @@ mod tests {
             assert_eq!(kept.job.config.env.keys().collect::<Vec<_>>(), ["FLYNN_APP_ID"]);
         }
         assert!(known("host1-901").await.is_none());
+    }
+
+    /// Each database move leaves the jobs of a deleted server, which no later job of that app displaces.
+    #[tokio::test]
+    async fn jobs_of_deleted_database_servers_expire() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, clock) = (Store::open(dir.path()).unwrap(), SystemClock::start());
+        // The name, whether it was stopped, its predecessor and its volume. The oldest is first.
+        let servers = [
+            ("stopped", true, None, "destroyed"),
+            ("crashed", false, None, "destroyed"),
+            ("successor", true, Some("host1-crashed"), "destroyed"),
+            ("with-data", true, None, "kept"),
+            ("due", false, None, "destroyed"),
+            ("system", true, None, "destroyed"),
+        ];
+        for (second, (name, is_stopped, predecessor, volume)) in (1..).zip(servers) {
+            let mut record = ended(0, Wall::from_epoch(Duration::from_secs(second)));
+            record.active.force_stop = is_stopped;
+            let job = &mut record.active.job;
+            (job.id, job.resurrect) = (format!("host1-{name}").parse().unwrap(), true);
+            job.partition = if name == "system" { name } else { "user" }.to_owned();
+            job.metadata.extend(predecessor.map(|id| (META_PREDECESSOR.to_owned(), id.to_owned())));
+            let binding = VolumeBinding { volume: volume.to_owned(), ..VolumeBinding::default() };
+            job.config.volumes.push(binding);
+            store.put(JOBS, &format!("host1-{name}"), &record).await.unwrap();
+        }
+        for number in 0..KEPT_PER_HOST {
+            store
+                .put(JOBS, &format!("host1-{number}"), &ended(number, clock.wall()))
+                .await
+                .unwrap();
+        }
+        let capacity = Reservation::default();
+        let jobs = Jobs::open(store, "host1".parse().unwrap(), capacity, Arc::new(clock)).unwrap();
+        let expire = async || {
+            jobs.expire(&["kept".to_owned()].into()).await.unwrap();
+            let listed = jobs.list().await.into_iter().filter(|record| record.active.job.resurrect);
+            Vec::from_iter(listed.map(|record| record.active.job.id.unique_part().to_owned()))
+        };
+        assert_eq!(expire().await, ["due", "successor", "system", "with-data"]);
+        assert_eq!(expire().await, ["due", "system", "with-data"]);
     }
 }
