@@ -15,6 +15,8 @@ const LEASE: Duration = Duration::from_secs(10);
 pub const MIN_UPTIME: Duration = Duration::from_secs(5);
 /// How long to wait for a process that listens on the wrong address.
 const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(25);
+/// The replicas of a new, empty server are ready in a fraction of this time.
+const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long an image that was built may wait for its release: much longer than any push takes.
 const UNRELEASED: Duration = Duration::from_secs(24 * 3600);
 /// How often to check for such images.
@@ -38,6 +40,8 @@ pub struct Config {
     pub min_uptime: Duration,
     /// How long to wait for a process that listens on the wrong address.
     pub program_error_timeout: Duration,
+    /// How long a database move waits for its target's replicas.
+    pub replica_timeout: Duration,
     /// How long an image in the blob store may be without a release.
     pub unreleased: Duration,
     /// How often to check for such images.
@@ -65,6 +69,7 @@ impl Config {
             lease: LEASE,
             min_uptime,
             program_error_timeout: PROGRAM_ERROR_TIMEOUT,
+            replica_timeout: REPLICA_TIMEOUT,
             unreleased: UNRELEASED,
             collection: COLLECTION,
             alert_interval: ALERT_INTERVAL,

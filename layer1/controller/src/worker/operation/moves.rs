@@ -6,18 +6,23 @@
 //!
 //! A worker that has lost its claim may still send requests, so a stage calls `fence` before it changes a copy.
 
+use std::time::Duration;
+
 use appliance_api::provider::{Inventory, LoginRequest, MoveStep, RecreateRequest};
 use controller_api::{
-    EventType, Provider, Resource, ServerOptions, Timestamp, server_provider_url,
+    DatabaseCluster, EventType, Provider, Resource, ServerOptions, Timestamp, server_provider_url,
 };
 use kit_http::ClientError;
 use kit_units::Bytes;
+use tokio::time::Instant;
 
 use super::call::{CallError, Effect};
 use super::{Failure, Next, PERSISTENT_RETRIES, RETRIES, Run, Step, message};
+use crate::apps::databases;
 use crate::apps::resources::moves::{self, Relocation};
 use crate::apps::resources::provisioning::{self, Data};
 use crate::apps::resources::relay::{self, Endpoint};
+use crate::apps::resources::servers::size::Size;
 use crate::apps::resources::servers::{self, Placement};
 use crate::apps::resources::{copies, is_unsupported};
 use crate::error::{Error, Result};
@@ -35,6 +40,7 @@ const SPACE_FACTOR: u64 = 2;
 const COPY_RETRIES: u32 = 2;
 /// How many causes of a failure are named.
 const MAX_CAUSES: usize = 10;
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One of the two copies.
 struct Side {
@@ -95,6 +101,12 @@ fn refuse_any(what: &str, causes: &[String]) -> Step<()> {
         text += &format!("; and {} more", causes.len() - MAX_CAUSES);
     }
     Err(Failure::Final(text))
+}
+
+fn is_replicated(cluster: &DatabaseCluster, replicas: u32) -> bool {
+    let in_chain =
+        cluster.servers.iter().filter(|it| ["primary", "sync", "async"].contains(&&*it.role));
+    cluster.synced && in_chain.filter(|it| it.problem.is_none()).count() >= replicas as usize
 }
 
 fn server_title(name: Option<&str>) -> String {
@@ -242,7 +254,9 @@ impl Run<'_> {
             if self.operation.request.options.replicas != Some(1) {
                 servers::size::check_keeps_replicas(&client, &resource, &server.app).await?;
             }
-            let disk = servers::size::of_server(&client, &server.app).await?.disk;
+            let Size { disk, replicas, .. } =
+                servers::size::of_server(&client, &server.app).await?;
+            drop(client);
             let needed = checked.bytes.saturating_add(bytes.saturating_mul(SPACE_FACTOR));
             if disk > 0 && needed > disk {
                 return Err(Failure::Final(format!(
@@ -252,6 +266,9 @@ impl Run<'_> {
                     Bytes(disk).rounded(),
                     Bytes(needed).rounded()
                 )));
+            }
+            if replicas > 1 {
+                self.wait_for_replicas(&server.app.name, replicas).await?;
             }
         }
         let seconds = BASE_PAUSE_SECONDS + bytes.saturating_mul(SECONDS_PER_GB) / GB;
@@ -269,6 +286,33 @@ impl Run<'_> {
         });
         self.operation.progress.before = Some(resource);
         Ok(self.save(Next::Stage(Stage::Copy)).await?)
+    }
+
+    /// A new server accepts writes before its replicas have started. Their first copies block it for seconds, which would
+    /// prolong the pause, and until then it cannot fail over.
+    async fn wait_for_replicas(&mut self, server: &str, replicas: u32) -> Result<()> {
+        let config = &self.worker.0.config;
+        let Some(discoverd) = &config.discoverd else { return Ok(()) };
+        let deadline = Instant::now() + config.replica_timeout;
+        let is_ready = || async {
+            let cluster = databases::describe(discoverd, server).await;
+            cluster.is_some_and(|cluster| is_replicated(&cluster, replicas))
+        };
+        if is_ready().await {
+            return Ok(());
+        }
+        self.note(format!("Waiting for the replicas of server {server}..."));
+        self.save(Next::Continue).await?;
+        while !is_ready().await {
+            if Instant::now() >= deadline {
+                self.warn(format!(
+                    "Not all replicas of server {server} are ready, so it may be unable to fail over. Moving anyway."
+                ));
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
     }
 
     async fn copy_and_switch(&mut self) -> Step {

@@ -110,6 +110,62 @@ async fn other_databases_on_the_shared_server_keep_its_name() {
     assert_eq!(custom["OTHER"], "leader.my-postgres.discoverd");
 }
 
+/// Creates a server with three replicas, and registers their jobs. The function publishes how many have joined its chain.
+async fn replicated_server(cluster: &TestCluster) -> ((String, FakeProvider), impl Fn(usize)) {
+    let (name, provider) = cluster.team_server("default", "17").await;
+    let release = cluster.release(&name).await["id"].as_str().unwrap().to_owned();
+    let counts = json!({"processes": {"web": 1, "postgres": 3}}).to_string();
+    cluster.put(&format!("/apps/{name}/formations/{release}"), &counts).await.ok();
+    let status = axum::routing::get(async || axum::Json(json!({"peer": {}, "database": {}})));
+    let api = fixture::serve(&cluster.tasks, axum::Router::new().route("/status", status)).await;
+    let peers = ["1", "2", "3"].map(|id| {
+        let addr = format!("127.0.0.1:{}", api.port() - 1);
+        discoverd_api::Instance::new("tcp", &addr).with_meta("POSTGRES_ID", id)
+    });
+    peers.iter().for_each(|peer| cluster.discoverd.register(&name, peer.clone()));
+    let (discoverd, service) = (cluster.discoverd.clone(), name.clone());
+    let join = move |count: usize| {
+        let state = json!({
+            "generation": 2, "init_wal": "0/00000000", "synced": true,
+            "primary": peers[0], "sync": peers[1], "async": peers[2..count],
+        });
+        discoverd.set_meta(&service, &state);
+    };
+    ((name, provider), join)
+}
+
+#[tokio::test]
+async fn apps_keep_writing_until_the_targets_replicas_are_ready() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let (target, join) = replicated_server(&cluster).await;
+    join(2);
+    let started = world.start(&world.owner, &world.request(Move)).await;
+    eventually("the move waits", async || {
+        let operation = cluster.api().operation(&world.owner, &started.id).await.unwrap();
+        texts(&operation).contains("Waiting for the replicas")
+    })
+    .await;
+    assert_eq!(writable(&world, [world.provider(), &target.1]), [true, false]);
+    join(3);
+    let done = world.follow(started).await;
+    assert!(done.status == Complete && !texts(&done).contains("Moving anyway"), "{done:?}");
+    assert_moved(&world, world.provider(), &target).await;
+}
+
+#[tokio::test]
+async fn a_move_warns_of_a_replica_that_does_not_start() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let (target, join) = replicated_server(&cluster).await;
+    join(2);
+    cluster.kill_worker().await;
+    cluster.start_worker_with(|config| config.replica_timeout = std::time::Duration::ZERO).await;
+    let done = world.run(&world.owner, &world.request(Move)).await;
+    assert!(done.status == Complete && texts(&done).contains("Moving anyway"), "{done:?}");
+    assert_moved(&world, world.provider(), &target).await;
+}
+
 #[tokio::test]
 async fn a_failed_move_changes_nothing() {
     let cluster = TestCluster::start().await;
