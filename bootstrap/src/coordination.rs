@@ -146,7 +146,7 @@ pub(crate) async fn is_available(hosts: &[Host]) -> bool {
 pub(crate) async fn replaced_job(
     hosts: &[Host],
 ) -> Result<Option<Option<ReplacedJob>>, ActionError> {
-    let meta = discoverd(hosts)?.meta(SERVICE).await?;
+    let meta = discoverd(hosts)?.meta_from_leader(SERVICE).await?;
     let parsed = meta.map(|meta| serde_json::from_str::<Progress>(meta.data.as_str())).transpose();
     Ok(parsed.map_err(ActionError::UpdateState)?.map(|progress| progress.replaced_job))
 }
@@ -163,7 +163,7 @@ pub(crate) async fn set_replaced_job(
     write_progress(&discoverd(hosts)?, &Progress { replaced_job }, CATCH_UP_TIMEOUT).await
 }
 
-/// The lock's holder is the only writer, but it reads the index from a follower, which may lack its previous write.
+/// The lock's holder is the only writer. But a follower before 0.5.0 returns its own index, and may lack the previous write.
 async fn write_progress(
     client: &Client,
     progress: &Progress,
@@ -171,7 +171,7 @@ async fn write_progress(
 ) -> Result<(), ActionError> {
     let deadline = Instant::now() + limit;
     loop {
-        let index = client.meta(SERVICE).await?.map_or(0, |meta| meta.index);
+        let index = client.meta_from_leader(SERVICE).await?.map_or(0, |meta| meta.index);
         let meta = ServiceMeta::replace(index, progress).map_err(ActionError::UpdateState)?;
         let Err(error) = client.set_meta(SERVICE, &meta).await else { return Ok(()) };
         let is_stale =

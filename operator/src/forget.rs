@@ -107,7 +107,7 @@ async fn leave(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<String
 /// Removes the host's leases from the overlay's metadata.
 async fn release(discoverd: &Client, ip: Ipv4Addr) -> anyhow::Result<Option<String>> {
     for _ in 0..MAX_ATTEMPTS {
-        let Some(meta) = discoverd.meta(OVERLAY).await? else { return Ok(None) };
+        let Some(meta) = discoverd.meta_from_leader(OVERLAY).await? else { return Ok(None) };
         let mut leases: Value = meta.parse().context("cannot parse the subnet leases")?;
         let freed = free(&mut leases, ip);
         if freed.is_empty() {

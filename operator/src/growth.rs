@@ -215,7 +215,8 @@ async fn view(discoverd: &Client) -> anyhow::Result<View> {
 
 /// The record with its index, which is 0 if there is none yet.
 async fn read(discoverd: &Client) -> anyhow::Result<(u64, Record)> {
-    let meta = discoverd.meta(GROWTH_SERVICE).await.context("discoverd is not available")?;
+    let meta =
+        discoverd.meta_from_leader(GROWTH_SERVICE).await.context("discoverd is not available")?;
     let Some(meta) = meta else { return Ok((0, Record::default())) };
     Ok((meta.index, meta.parse().context("cannot parse the record of the cluster's growth")?))
 }

@@ -200,6 +200,18 @@ impl Client {
         self.get(&path(service, "/meta")).await
     }
 
+    /// Like [`meta`](Self::meta), but from the leader: the contacted server may lack acknowledged writes. Use it before
+    /// a change that is not repeated later. Fails without a leader.
+    ///
+    /// The read is not linearizable: a leader that was just elected may still be applying its log, and servers before
+    /// 0.5.0 return their own copy.
+    pub async fn meta_from_leader(
+        &self,
+        service: &str,
+    ) -> Result<Option<ServiceMeta>, DiscoverdError> {
+        self.get(&path(service, "/meta?from_leader=true")).await
+    }
+
     /// Compare-and-swap of a service's metadata. Returns it with its new index. Refused with
     /// [`ErrorCode::ObjectExists`] or [`ErrorCode::PreconditionFailed`] if the index is outdated.
     /// It is not repeated after a broken connection, because it may have been applied: read the

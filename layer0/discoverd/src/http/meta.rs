@@ -5,7 +5,8 @@ use std::sync::Arc;
 use axum::extract::{Path, State as Shared};
 use discoverd_api::ServiceMeta;
 use discoverd_registry::Answer;
-use kit_http::{ApiError, Json};
+use kit_http::{ApiError, Json, Query};
+use serde::Deserialize;
 
 use super::Context;
 use super::refusal::{ErrorAnswer, Target};
@@ -26,10 +27,22 @@ pub(super) async fn set(
     }
 }
 
+#[derive(Debug, Deserialize)]
+pub(super) struct ReadOptions {
+    /// Redirects to the leader, because a follower may lack acknowledged writes.
+    #[serde(default)]
+    from_leader: bool,
+}
+
 pub(super) async fn show(
     Shared(context): Shared<Arc<Context>>,
     Path(service): Path<String>,
+    target: Target,
+    Query(options): Query<ReadOptions>,
 ) -> Result<Json<ServiceMeta>, ErrorAnswer> {
+    if options.from_leader {
+        target.require_leader(&context)?;
+    }
     let found = context.state.read(|registry| registry.meta(&service).map(wire::meta));
     found.map(Json).ok_or_else(|| ErrorAnswer::not_found("service meta not found"))
 }

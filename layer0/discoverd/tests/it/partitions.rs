@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use discoverd_api::{Client, EventKind, Instance, Servers, ServiceConfig};
+use discoverd_api::{Client, EventKind, Instance, Servers, ServiceConfig, ServiceMeta};
 
 use crate::support::{ManualClock, instance, until, with_timeout};
 use crate::test_cluster::{N, TestCluster};
@@ -237,4 +237,23 @@ async fn a_watch_returns_to_its_first_server_once_that_has_caught_up() {
     let leader = cluster.leader_of(&[first, leader]).await;
     cluster.client(leader).put_instance("web", &instance(2)).await.unwrap();
     assert_eq!(with_timeout("the next event", next()).await, EventKind::Up);
+}
+
+#[tokio::test]
+async fn a_lagging_follower_does_not_serve_reads_from_the_leader() {
+    let cluster = TestCluster::running(3).await;
+    let leader = cluster.leader().await;
+    cluster.client(leader).add_service("web", ServiceConfig::default()).await.unwrap();
+    let follower = others(&cluster, leader)[0];
+    cluster.isolate(follower);
+    let meta = ServiceMeta::create(&"new").unwrap();
+    let written = cluster.client(leader).set_meta("web", &meta).await.unwrap();
+    assert_eq!(cluster.client(follower).meta("web").await.unwrap(), None);
+
+    // It redirects until it notices the partition, and then knows no leader.
+    let read = cluster.ask(follower, "GET", "/services/web/meta?from_leader=true", "").await;
+    assert!([307, 503].contains(&read.status), "{read:?}");
+    cluster.heal();
+    cluster.leader().await;
+    assert_eq!(cluster.client(follower).meta_from_leader("web").await.unwrap(), Some(written));
 }

@@ -48,14 +48,27 @@ pub(super) async fn repair(controller: &impl Backends, resource: Option<&str>) -
     all.retain(|it| has_own_providers(&it.provider));
     let mut result = Ok(());
     for placed in &all {
-        result = result.and(point(controller, discoverd, placed).await);
+        let name = resource_alias(&placed.provider, &placed.external_id);
+        // The next repair of all names corrects a stale read, but an operation continues as if the name were published.
+        let current = match resource {
+            Some(_) => discoverd.meta_from_leader(&name).await,
+            None => discoverd.meta(&name).await,
+        };
+        result = result.and(match current {
+            Ok(current) => point(controller, discoverd, placed, &name, current).await,
+            Err(error) => Err(unavailable(&error)),
+        });
     }
     result
 }
 
-async fn point(controller: &impl Backends, discoverd: &Discoverd, placed: &Placed) -> Result<()> {
-    let name = resource_alias(&placed.provider, &placed.external_id);
-    let current = discoverd.meta(&name).await.map_err(|error| unavailable(&error))?;
+async fn point(
+    controller: &impl Backends,
+    discoverd: &Discoverd,
+    placed: &Placed,
+    name: &str,
+    current: Option<ServiceMeta>,
+) -> Result<()> {
     let target = current.as_ref().and_then(|meta| meta.parse::<Alias>().ok());
     if target.is_some_and(|alias| alias.service == placed.server) {
         return Ok(());
@@ -66,8 +79,8 @@ async fn point(controller: &impl Backends, discoverd: &Discoverd, placed: &Place
     let meta = ServiceMeta::replace(current.map_or(0, |meta| meta.index), &Alias { service });
     let meta = meta.map_err(|error| Error::internal(&error))?;
     let written = async {
-        discoverd.ensure_service(&name, ServiceConfig::default()).await?;
-        discoverd.set_meta(&name, &meta).await
+        discoverd.ensure_service(name, ServiceConfig::default()).await?;
+        discoverd.set_meta(name, &meta).await
     };
     let Err(error) = written.await else { return Ok(()) };
     // Another controller has just written it.
