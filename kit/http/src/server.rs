@@ -204,7 +204,7 @@ fn end_events_at_stop(tasks: &Tasks, response: Response) -> Response {
 fn tune(stream: &TcpStream) {
     // Both only fail if the connection is closed. Its first read returns that error.
     drop(stream.set_nodelay(true));
-    drop(crate::keepalive::enable(stream));
+    drop(crate::keepalive::Keepalive::DEFAULT.enable(stream));
 }
 
 fn accept_backoff() -> Backoff {

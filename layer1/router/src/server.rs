@@ -70,6 +70,7 @@ impl Deps {
             .key(keys.split(',').next().unwrap_or_default().trim())
             .resolver(Arc::new(DiscoverdResolver::new(discoverd.clone())))
             .max_body(MAX_ROUTES)
+            .fast_keepalive()
             .build()
             .map_err(FromEnvError::Controller)?;
         let routes = ControllerRoutes::new(controller_api::Client::from_http(controller));

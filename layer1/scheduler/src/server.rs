@@ -149,6 +149,7 @@ fn controller_client(
     let http = kit_http::Client::builder(&config.controller_url)
         .key(&config.controller_key)
         .resolver(resolver)
+        .fast_keepalive()
         .build();
     let bad = |source| StartError::Controller {
         url: config.controller_url.clone(),

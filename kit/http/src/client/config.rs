@@ -11,6 +11,7 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use super::connect::{Connector, Dial, FallbackName, Resolve};
 use super::error::ClientError;
 use super::{Client, Inner, Proxy, basic};
+use crate::keepalive::Keepalive;
 
 /// Time limit for a connection to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -37,6 +38,7 @@ pub struct ClientBuilder {
     resolver: Option<Arc<dyn Resolve>>,
     unix: Option<PathBuf>,
     proxy: Proxy,
+    keepalive: Keepalive,
     connect_timeout: Duration,
     request_timeout: Duration,
     stream_timeout: Duration,
@@ -55,6 +57,7 @@ impl ClientBuilder {
             resolver: None,
             unix: None,
             proxy: Proxy::default(),
+            keepalive: Keepalive::DEFAULT,
             connect_timeout: CONNECT_TIMEOUT,
             request_timeout: REQUEST_TIMEOUT,
             stream_timeout: STREAM_TIMEOUT,
@@ -110,6 +113,13 @@ impl ClientBuilder {
         Self { proxy, ..self }
     }
 
+    /// Gives up a connection 10 s after losing the server's host, instead of 75 s. A server that is only slow or frozen
+    /// keeps its connections. For clients that follow events, and can continue with another server.
+    #[must_use]
+    pub fn fast_keepalive(self) -> Self {
+        Self { keepalive: Keepalive::FAST, ..self }
+    }
+
     /// Time limit for a connection to one address (default: 1 s).
     #[must_use]
     pub fn connect_timeout(self, connect_timeout: Duration) -> Self {
@@ -149,7 +159,11 @@ impl ClientBuilder {
         let proxy = Arc::new(if self.unix.is_some() { Proxy::default() } else { self.proxy });
         let dial = match self.unix {
             Some(path) => Dial::Unix(path),
-            None => Dial::Tcp { resolver: self.resolver, proxy: proxy.clone() },
+            None => Dial::Tcp {
+                resolver: self.resolver,
+                proxy: proxy.clone(),
+                keepalive: self.keepalive,
+            },
         };
         // The pool's executor runs one task for each connection.
         let http = hyper_util::client::legacy::Client::builder(TokioExecutor::new())

@@ -21,6 +21,7 @@ use tokio::net::TcpStream;
 use tokio::net::UnixStream;
 
 use super::proxy::{Proxy, Server};
+use crate::keepalive::Keepalive;
 
 /// The result of [`Resolve::resolve`]. After None, the next resolver is used.
 pub type Resolved<'a> =
@@ -36,7 +37,7 @@ pub trait Resolve: Send + Sync + fmt::Debug {
 #[derive(Clone, Debug)]
 pub(super) enum Dial {
     Unix(PathBuf),
-    Tcp { resolver: Option<Arc<dyn Resolve>>, proxy: Arc<Proxy> },
+    Tcp { resolver: Option<Arc<dyn Resolve>>, proxy: Arc<Proxy>, keepalive: Keepalive },
 }
 
 /// Another TLS server name of a host, for when the certificate of its own name is refused.
@@ -104,14 +105,14 @@ impl Connector {
             Dial::Unix(path) => {
                 Box::new(within(self.timeout, "connect", UnixStream::connect(path)).await?)
             }
-            Dial::Tcp { resolver, proxy } => match proxy.server_for(url) {
+            Dial::Tcp { resolver, proxy, keepalive } => match proxy.server_for(url) {
                 None => {
                     let addrs = resolve(resolver.as_deref(), host, port, self.timeout).await?;
-                    Box::new(dial_first(host, &addrs, self.timeout).await?)
+                    Box::new(dial_first(host, &addrs, self.timeout, *keepalive).await?)
                 }
                 Some(Ok(server)) => {
                     is_proxied = true;
-                    Box::new(self.connect_to_proxy(server, url, is_tls).await?)
+                    Box::new(self.connect_to_proxy(server, url, is_tls, *keepalive).await?)
                 }
                 Some(Err(message)) => {
                     return Err(io::Error::new(io::ErrorKind::InvalidInput, message.clone()));
@@ -130,11 +131,12 @@ impl Connector {
         proxy: &Server,
         url: &Uri,
         is_tls: bool,
+        keepalive: Keepalive,
     ) -> io::Result<TcpStream> {
         let Server { host, port, .. } = proxy;
         let connect = async {
             let addrs = resolve(None, host, *port, self.timeout).await?;
-            let mut stream = dial_first(host, &addrs, self.timeout).await?;
+            let mut stream = dial_first(host, &addrs, self.timeout, keepalive).await?;
             if is_tls {
                 let tunnel = proxy.tunnel(&mut stream, url);
                 within(self.timeout * HANDSHAKE_FACTOR, "CONNECT", tunnel).await?;
@@ -215,14 +217,19 @@ pub(super) fn is_localhost(host: &str) -> bool {
     host == "localhost" || host.ends_with(".localhost")
 }
 
-async fn dial_first(host: &str, addrs: &[SocketAddr], timeout: Duration) -> io::Result<TcpStream> {
+async fn dial_first(
+    host: &str,
+    addrs: &[SocketAddr],
+    timeout: Duration,
+    keepalive: Keepalive,
+) -> io::Result<TcpStream> {
     let none = || io::Error::new(io::ErrorKind::NotFound, format!("no address found for {host}"));
     let mut last = None;
     for addr in addrs {
         match within(timeout, "connect", TcpStream::connect(addr)).await {
             Ok(stream) => {
                 stream.set_nodelay(true)?;
-                crate::keepalive::enable(&stream)?;
+                keepalive.enable(&stream)?;
                 return Ok(stream);
             }
             Err(error) => last = Some(io::Error::new(error.kind(), format!("{addr}: {error}"))),

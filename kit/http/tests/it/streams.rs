@@ -10,7 +10,9 @@ use http::{HeaderMap, Method};
 use kit_http::sse::{self, Event};
 use kit_http::{ApiError, ClientError, Request, SseError, accept_upgrade, wants_sse};
 use kit_tasks::Tasks;
+use socket2::{SockFilter, SockRef};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 
 use super::{TIMEOUT, builder_of, raw, start};
 
@@ -74,6 +76,33 @@ async fn a_stream_without_keep_alives_times_out() {
     let waited = tokio::time::timeout(Duration::from_millis(50), events.next_item()).await;
     assert!(waited.is_err(), "comments are not items");
     server.stop(TIMEOUT).await;
+}
+
+#[tokio::test]
+async fn fast_keepalive_drops_a_lost_server_but_not_a_silent_one() {
+    /// The BPF instruction `ret #0`. The kernel then acknowledges nothing on that socket.
+    const DROP_ALL: SockFilter = SockFilter::new(0x06, 0, 0, 0);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client = builder_of(listener.local_addr().unwrap()).fast_keepalive().build().unwrap();
+    let open = async || {
+        let serve = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.read_u8().await.unwrap();
+            socket.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+            socket
+        };
+        let (events, socket) = tokio::join!(client.events("/", None), serve);
+        (events.unwrap(), socket)
+    };
+    let (mut from_silent, mut silent) = open().await;
+    let (mut from_lost, lost) = open().await;
+    SockRef::from(&lost).attach_filter(&[DROP_ALL]).unwrap();
+
+    // The default takes 75 s.
+    let ended = tokio::time::timeout(TIMEOUT, from_lost.next_item()).await.unwrap();
+    assert!(matches!(ended, Some(Err(SseError::Transport(_)))), "{ended:?}");
+    silent.write_all(b"data: 1\n\n").await.unwrap();
+    assert_eq!(from_silent.next_json::<u32>().await.unwrap().unwrap(), 1);
 }
 
 #[tokio::test]
