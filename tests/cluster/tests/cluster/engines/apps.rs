@@ -98,6 +98,10 @@ pub(super) async fn deploy(cluster: &Cluster) -> anyhow::Result<Vec<App>> {
 }
 
 impl App {
+    pub(super) fn has_database(&self) -> bool {
+        self.engine.is_some()
+    }
+
     pub(super) fn supports(&self, operation: Operation) -> bool {
         match operation {
             Operation::Push | Operation::Rollback | Operation::ClusterBackup => true,

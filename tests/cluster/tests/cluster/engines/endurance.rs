@@ -15,6 +15,9 @@ use super::apps::{self, App, OPERATIONS, Operation};
 use super::faults::{DURATION, LOSS_WINDOW};
 use super::note;
 
+/// A longer pause is not explained by the fault's duration and a failover, so the log gets the state of the cluster.
+const UNUSUAL_PAUSE: Duration = Duration::from_secs(20);
+
 #[derive(Clone, Copy, Debug)]
 enum FaultKind {
     PowerCut,
@@ -128,6 +131,14 @@ async fn run_step(cluster: &mut Cluster, apps: &mut [App], step: Step) -> anyhow
         let summary = app.writers.summary(since, step.fault.map(|fault| fault.host));
         app.longest_pause = app.longest_pause.max(summary.pause);
         note(&format!("  {}: {summary}, {lost} lost so far", app.name));
+        if summary.pause > UNUSUAL_PAUSE && app.has_database() {
+            note(&format!(
+                "  UNUSUAL PAUSE of {}, at {:.0?} after the step's start",
+                app.name,
+                since.elapsed()
+            ));
+            app.print_state(cluster);
+        }
     }
     if matches!(step.operation, Operation::DatabaseMove) {
         // The old server reserves a sixth of each host's disk. A host may still be recovering from the fault.

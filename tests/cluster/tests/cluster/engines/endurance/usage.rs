@@ -1,5 +1,6 @@
 //! The resources that a long run could leak.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use anyhow::{Context as _, ensure};
@@ -9,7 +10,8 @@ use cluster_tests::Cluster;
 #[derive(Debug, Default)]
 pub(super) struct Usage {
     processes: usize,
-    anonymous_kib: u64,
+    /// By program and its first argument.
+    anonymous_kib: BTreeMap<String, u64>,
     descriptors: usize,
     mounts: usize,
     pub(super) disk_mib: u64,
@@ -25,7 +27,10 @@ impl Usage {
             let text = String::from_utf8(output.stdout)?;
             usage.disk_mib += text.split_whitespace().last().context("no size")?.parse::<u64>()?;
         }
-        ensure!(usage.anonymous_kib > 0 && usage.mounts > 0, "no daemon was found: {usage}");
+        ensure!(
+            !usage.anonymous_kib.is_empty() && usage.mounts > 0,
+            "no daemon was found: {usage}"
+        );
         Ok(usage)
     }
 
@@ -33,15 +38,19 @@ impl Usage {
         // The process may exit at any time.
         let read =
             |name| std::fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
-        if !read("comm").starts_with("flynn") {
+        let (program, arguments) = (read("comm"), read("cmdline"));
+        if !program.starts_with("flynn") {
             return;
         }
+        let command = arguments.split('\0').nth(1).filter(|it| !it.starts_with(['-', '/']));
+        let name = command.filter(|it| !it.is_empty()).unwrap_or(program.trim());
         let status = read("status");
         let memory = status.split_whitespace().skip_while(|word| *word != "RssAnon:").nth(1);
         self.processes += 1;
-        self.anonymous_kib += memory.and_then(|kib| kib.parse().ok()).unwrap_or(0);
+        *self.anonymous_kib.entry(name.to_owned()).or_default() +=
+            memory.and_then(|kib| kib.parse().ok()).unwrap_or(0);
         self.descriptors += std::fs::read_dir(format!("/proc/{pid}/fd")).map_or(0, Iterator::count);
-        if read("cmdline").split('\0').nth(1) == Some("daemon") {
+        if command == Some("daemon") {
             self.mounts += read("mounts").lines().count();
         }
     }
@@ -53,8 +62,8 @@ impl fmt::Display for Usage {
         write!(
             formatter,
             "{processes} processes with {} MiB of anonymous memory and {descriptors} descriptors, \
-             {mounts} mounts, {disk_mib} MiB of disk space",
-            anonymous_kib / 1024
+             {mounts} mounts, {disk_mib} MiB of disk space; memory in KiB: {anonymous_kib:?}",
+            anonymous_kib.values().sum::<u64>() / 1024
         )
     }
 }
