@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use crate::examples::{demo, release};
 use crate::fake_scheduler::{ELSEWHERE, FakeScheduler, JobBehaviour};
-use crate::platform::{TestPlatform, config, until_finished};
+use crate::platform::{TestPlatform, config, until_finished, without_lifetime};
 use crate::support::{DEADLINE, Server};
 
 fn id(text: &str) -> ReleaseId {
@@ -61,7 +61,7 @@ async fn a_first_release_is_the_current_one_only_once_its_jobs_are_up() {
     let begun = api.deploy_from("demo", &id(&bad), None, &counts).await.unwrap();
     assert_eq!((begun.status, begun.finished_at), (Some(DeploymentStatus::Pending), None));
     let (_, end) = until_finished(&mut events).await;
-    assert_eq!(end.error, "web job failed to start: it exited with status 3");
+    assert_eq!(without_lifetime(&end.error), "web job failed to start: it exited with status 3");
     assert_eq!(api.deployments("demo").await.unwrap()[0].status, Some(DeploymentStatus::Failed));
     assert!(api.app_release("demo").await.unwrap_err().is_not_found());
     assert_eq!(api.formations("demo").await.unwrap(), []);

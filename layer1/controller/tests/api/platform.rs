@@ -132,6 +132,14 @@ pub(crate) async fn until_finished(events: &mut EventStream) -> (Vec<Event>, Dep
     }
 }
 
+/// A deployment's error without the job's lifetime, which it includes if the mock scheduler took a second or more.
+pub(crate) fn without_lifetime(error: &str) -> &str {
+    match error.strip_suffix(" s").and_then(|rest| rest.rsplit_once(" after ")) {
+        Some((cause, seconds)) if seconds.parse::<u32>().is_ok() => cause,
+        Some(_) | None => error,
+    }
+}
+
 /// `+` for each job of the new release that came up, `-` for each of the old one that went down.
 pub(crate) fn ups_and_downs(events: &[Event], new: &str) -> String {
     let jobs = events.iter().filter(|event| event.object_type == Some(EventType::Job));

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::examples::demo;
 use crate::fake_scheduler::JobBehaviour;
-use crate::platform::{TestPlatform, config, id_of, until_finished};
+use crate::platform::{TestPlatform, config, id_of, until_finished, without_lifetime};
 use crate::support::{DEADLINE, Server};
 use crate::worker::Mortal;
 
@@ -197,7 +197,7 @@ async fn a_failed_restart_keeps_the_old_jobs() {
     let mut events = platform.events().await;
     platform.server.api().restart("demo", "").await.unwrap();
     let (_, end) = until_finished(&mut events).await;
-    assert_eq!(end.error, "web job failed to start: it exited with status 3");
+    assert_eq!(without_lifetime(&end.error), "web job failed to start: it exited with status 3");
     assert_eq!(settled(&platform, 2).await, before);
     platform.stop().await;
 }

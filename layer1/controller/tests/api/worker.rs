@@ -8,7 +8,9 @@ use controller_api::{DeploymentStatus, Event, EventFilter, EventType, EventsFrom
 use kit_tasks::Tasks;
 
 use crate::fake_scheduler::JobBehaviour;
-use crate::platform::{LEASE, TestPlatform, config, id_of, until_finished, ups_and_downs};
+use crate::platform::{
+    LEASE, TestPlatform, config, id_of, until_finished, ups_and_downs, without_lifetime,
+};
 use crate::support::{DEADLINE, Server};
 
 fn kinds(events: &[Event]) -> Vec<&'static str> {
@@ -126,7 +128,8 @@ async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
         let mut events = platform.events().await;
         let deployment = platform.deploy(&new).await;
         let (_, end) = until_finished(&mut events).await;
-        assert_eq!((end.status, end.error.as_str()), (Some(DeploymentStatus::Failed), why));
+        assert_eq!(end.status, Some(DeploymentStatus::Failed), "{end:?}");
+        assert_eq!(without_lifetime(&end.error), why);
         let row = platform.server.get(&format!("/deployments/{deployment}")).await;
         assert_eq!(row.field("status"), "failed");
         assert_eq!(platform.current().await, platform.old);
