@@ -5,6 +5,8 @@
 
 mod record;
 mod scaling;
+#[cfg(test)]
+mod tests;
 
 use std::net::Ipv4Addr;
 use std::time::{Duration, Instant};
@@ -63,13 +65,7 @@ impl Growth {
             self.half_promoted_since = None;
             return Ok(true);
         }
-        // The view is read after the record, so that it includes the promotions that the record reflects.
-        let (index, before) = read(&discoverd).await?;
-        let (view, mut record) = (view(&discoverd).await?, before.clone());
-        record.replan(&view);
-        if record != before && !write(&discoverd, index, &record).await? {
-            return Ok(false);
-        }
+        let Some((record, view)) = replan(&discoverd).await? else { return Ok(false) };
         let promoted = self.promote(&record, &view, joined.address, &report).await;
         if !record.needs_scaling() || (promoted.is_ok() && !record.plan.is_empty()) {
             return promoted.map(|()| false);
@@ -150,6 +146,20 @@ pub(crate) async fn withdraw(discoverd: &Client, ip: Ipv4Addr) {
     if let Err(error) = changed.context("discoverd is not responding").flatten() {
         stdout(&format!("warning: a later join may promote {ip}: {error:#}\n"));
     }
+}
+
+/// Updates the stored plan. Returns `None` if another host has changed the record meanwhile.
+async fn replan(discoverd: &Client) -> anyhow::Result<Option<(Record, View)>> {
+    let (index, before) = read(discoverd).await?;
+    // The view comes from this host's server, and must include the promotions that the record reflects.
+    let local = discoverd.meta(GROWTH_SERVICE).await.context("discoverd is not available")?;
+    if local.map_or(0, |meta| meta.index) < index {
+        bail!("this host's discoverd has not caught up with the leader");
+    }
+    let (view, mut record) = (view(discoverd).await?, before.clone());
+    record.replan(&view);
+    let is_stored = record == before || write(discoverd, index, &record).await?;
+    Ok(is_stored.then_some((record, view)))
 }
 
 async fn scale(discoverd: &Client, report: &impl Fn(&str)) -> anyhow::Result<()> {
