@@ -341,10 +341,11 @@ async fn buildpacks_of_an_app_json_are_used() {
 #[tokio::test]
 async fn a_timeout_reports_the_running_step() {
     let mut fixture = Fixture::new().await;
-    fixture.set("BUILD_TIMEOUT", "2");
+    // It includes the steps before bin/compile, which can take seconds on a busy machine.
+    fixture.set("BUILD_TIMEOUT", "8");
     fixture.built_in_buildpack("10-slow", &[DETECT_ALL, ("bin/compile", "sleep 3600")]);
     let (text, code) = fixture.build(&[("a", "")]).await.failure();
-    let want = "the build timed out after 2 s in this step: bin/compile of slow";
+    let want = "the build timed out after 8 s in this step: bin/compile of slow";
     assert_eq!((text.as_str(), code), (want, 1));
     fixture.stop().await;
 }

@@ -65,7 +65,9 @@ async fn jobs_with_a_service_are_reported_once_as_serving() {
     for (name, expected) in [("demo-web", 1), ("", 0)] {
         let platform = TestPlatform::start_without_worker("{}", 2).await;
         let server = &platform.server;
-        let slow = worker::Config { min_uptime: Duration::from_secs(3), ..config(server) };
+        // A worker whose lease has expired starts the task again, and repeats the report.
+        let (min_uptime, lease) = (Duration::from_secs(3), DEADLINE);
+        let slow = worker::Config { min_uptime, lease, ..config(server) };
         worker::start(slow, &platform.tasks).await.unwrap();
         let old = server.get(&format!("/releases/{}", platform.old)).await.json();
         let port = json!({"port": 8080, "proto": "tcp", "service": service(name, "tcp")});

@@ -45,8 +45,10 @@ async fn all_at_once_tells_its_story_in_order() {
     let platform = TestPlatform::start("{}", 3).await;
     let new = platform.new_release(&["web", "worker"]).await;
     let mut events = platform.events().await;
+    platform.scheduler.set_behaviour(&new, JobBehaviour::Hang);
     let deployment = platform.deploy(&new).await;
     let second = platform.server.post("/apps/demo/deploy", &id_of(&new)).await;
+    platform.scheduler.set_behaviour(&new, JobBehaviour::Work);
     let refusal = r#"400 {"code":"validation_error","message":"Cannot create deploy, there is already one in progress for this app.","detail":{"reason":"deploy_in_progress"},"retry":false}"#;
     assert_eq!(second.line(), refusal);
     let (seen, _) = until_finished(&mut events).await;
@@ -129,7 +131,10 @@ async fn a_release_that_fails_leaves_the_old_one_as_it_was_and_says_why() {
         let deployment = platform.deploy(&new).await;
         let (_, end) = until_finished(&mut events).await;
         assert_eq!(end.status, Some(DeploymentStatus::Failed), "{end:?}");
-        assert_eq!(without_lifetime(&end.error), why);
+        // A stalled worker notices the timeout late, but never early.
+        let expected = |seconds: u32| why.replace("waited 3", &format!("waited {seconds}"));
+        let error = without_lifetime(&end.error);
+        assert!((3..30).any(|seconds| error == expected(seconds)), "{error}, expected {why}");
         let row = platform.server.get(&format!("/deployments/{deployment}")).await;
         assert_eq!(row.field("status"), "failed");
         assert_eq!(platform.current().await, platform.old);
