@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use host_container::client::read_exit;
-use host_container::protocol::{Order, State, Stream};
+use host_container::protocol::{ClientFrame, Order, State, Stream};
 
 use crate::support::{Job, eventually, timeout, until_output, until_state};
 
@@ -57,6 +57,23 @@ fn a_job_can_be_killed_before_it_is_resumed() {
     client.call(Order::Signal { signal: libc::SIGKILL }, drop).unwrap().unwrap();
     let exit = job.finish().exit;
     assert_eq!((exit.started_at_unix_ns, exit.code), (None, None), "{exit:?}");
+}
+
+/// Repeated, because it is a race between the program's start and the supervisor's next step.
+#[test]
+fn a_job_that_is_killed_while_it_starts_reads_no_end_of_file() {
+    for round in 0..30 {
+        let mut job =
+            Job::new(&["copy"]).with(|spec| (spec.open_stdin, spec.resume_at_once) = (true, false));
+        let mut client = job.launch_and_connect();
+        until_state(&mut client, State::Ready);
+        client.send(Order::Resume).unwrap();
+        client.send(Order::Signal { signal: libc::SIGKILL }).unwrap();
+        // The supervisor may have exited.
+        drop(client.write(&ClientFrame::StdinEnd));
+        let exit = job.finish().exit;
+        assert_eq!(exit.code, None, "round {round}: {exit:?}");
+    }
 }
 
 #[test]

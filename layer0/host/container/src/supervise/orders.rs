@@ -17,6 +17,9 @@ impl Supervisor {
                 };
                 match frame {
                     ClientFrame::Stdin(bytes) => self.streams.push_input(&bytes),
+                    // The kill is acknowledged, but a starting program could act on its input first.
+                    ClientFrame::StdinEnd
+                        if matches!(self.held_signal, Some((libc::SIGKILL, _))) => {}
                     ClientFrame::StdinEnd => self.streams.end_input(),
                     ClientFrame::Request(request) => self.answer(at, request, now),
                 }
