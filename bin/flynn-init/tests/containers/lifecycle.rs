@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use host_container::client::read_exit;
-use host_container::protocol::{ClientFrame, Order, State, Stream};
+use host_container::protocol::{ClientFrame, KillCause, Order, State, Stream};
 
 use crate::support::{Job, eventually, timeout, until_output, until_state};
 
@@ -73,6 +73,22 @@ fn a_job_that_is_killed_while_it_starts_reads_no_end_of_file() {
         drop(client.write(&ClientFrame::StdinEnd));
         let exit = job.finish().exit;
         assert_eq!(exit.code, None, "round {round}: {exit:?}");
+    }
+}
+
+/// Repeated for the same race.
+#[test]
+fn a_later_signal_does_not_replace_the_kill_of_a_starting_job() {
+    for round in 0..10 {
+        let mut job = Job::new(&["wait"]).with(|spec| spec.resume_at_once = false);
+        let mut client = job.launch_and_connect();
+        until_state(&mut client, State::Ready);
+        client.send(Order::Resume).unwrap();
+        client.send(Order::Signal { signal: libc::SIGKILL }).unwrap();
+        // The supervisor may have exited. By default, a process ignores this signal.
+        drop(client.send(Order::Signal { signal: libc::SIGWINCH }));
+        let exit = job.finish().exit;
+        assert_eq!(exit.killed, Some(KillCause::Ordered), "round {round}: {exit:?}");
     }
 }
 

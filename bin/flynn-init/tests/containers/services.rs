@@ -14,7 +14,7 @@ use host_container::client::Client;
 
 use crate::host::new_network;
 use crate::lifecycle::until_running;
-use crate::support::{Job, eventually, until};
+use crate::support::{Job, eventually, until, until_output};
 
 /// Records requests as `METHOD path body` and answers 200.
 struct Discoverd {
@@ -116,6 +116,30 @@ fn a_service_is_registered_renewed_and_deregistered() {
     client.call(Order::Signal { signal: 9 }, drop).unwrap().unwrap();
     job.wait();
     assert!(discoverd.has("DELETE /services/app-web/instances/064e7fa5bf5dc48faf91cddd43bf656e"));
+}
+
+#[test]
+fn a_repeated_signal_also_waits_for_the_deregistration() {
+    let discoverd = Discoverd::start(TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut job = Job::new(&["trap"]).with(|spec| {
+        spec.services = vec![service("192.0.2.1:1113", None)];
+        spec.discoverd = Some(discoverd.url());
+    });
+    let mut client = job.launch_and_connect();
+    until(&mut client, |frame| matches!(frame, SupervisorFrame::Notice(Notice::ServiceUp { .. })));
+    client.send(Order::OpenOutput { stdout: Some(0), stderr: None, init: None }).unwrap();
+    until_output(&mut client, "waiting");
+    // The mock does not respond while it cannot record the request.
+    let stalled = discoverd.requests.lock().unwrap();
+    client.call(Order::Deregister, drop).unwrap().unwrap();
+    for signal in [libc::SIGTERM, libc::SIGTERM] {
+        client.call(Order::Signal { signal }, drop).unwrap().unwrap();
+    }
+    // This signal is not held, so it shows whether SIGTERM has been sent.
+    client.call(Order::Signal { signal: libc::SIGHUP }, drop).unwrap().unwrap();
+    drop(stalled);
+    let exit = job.follow(client).exit;
+    assert_eq!(exit.signal, Some(libc::SIGHUP), "{exit:?}");
 }
 
 #[test]

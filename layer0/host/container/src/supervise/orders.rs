@@ -18,8 +18,7 @@ impl Supervisor {
                 match frame {
                     ClientFrame::Stdin(bytes) => self.streams.push_input(&bytes),
                     // The kill is acknowledged, but a starting program could act on its input first.
-                    ClientFrame::StdinEnd
-                        if matches!(self.held_signal, Some((libc::SIGKILL, _))) => {}
+                    ClientFrame::StdinEnd if self.holds(libc::SIGKILL) => {}
                     ClientFrame::StdinEnd => self.streams.end_input(),
                     ClientFrame::Request(request) => self.answer(at, request, now),
                 }
@@ -49,6 +48,10 @@ impl Supervisor {
             Order::Signal { signal } => {
                 if !(1..=64).contains(&signal) {
                     return Err(format!("invalid signal {signal}"));
+                }
+                if self.holds(libc::SIGKILL) || self.holds(signal) {
+                    // Sending this signal now would overtake the held one.
+                    return Ok(());
                 }
                 if self.is_starting() || (signal == libc::SIGKILL && self.state < State::Running) {
                     self.held_signal = Some((signal, now));

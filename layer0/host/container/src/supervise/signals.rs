@@ -14,7 +14,13 @@ impl Supervisor {
     pub(super) fn signal_after_deregistering(&mut self, signal: i32) {
         let now = Instant::now();
         self.stop_services("the job was asked to stop", now);
-        self.held_signal = Some((signal, now + DEREGISTER_TIMEOUT));
+        if !self.holds(libc::SIGKILL) {
+            self.held_signal = Some((signal, now + DEREGISTER_TIMEOUT));
+        }
+    }
+
+    pub(super) fn holds(&self, signal: i32) -> bool {
+        self.held_signal.is_some_and(|(held, _)| held == signal)
     }
 
     /// Sends a held signal when the services are deregistered or the time is up.
