@@ -91,8 +91,6 @@ pub(crate) async fn run_with_progress(
     progress: &Progress,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    // Whether the job was started is not known until its connection is there.
-    SIGNALS.store(EXIT_FAILED, Ordering::SeqCst);
     let connection = controller.run_job_attached(app, job).await?;
     let mut file = ends.output.as_deref().map(Output::begin_private).transpose()?;
     let stdout = file.as_mut().map(|file| file as &mut dyn Write);
@@ -114,7 +112,6 @@ pub(crate) async fn enter(
     progress: &Progress,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    SIGNALS.store(EXIT_FAILED, Ordering::SeqCst);
     let closed = || Error::msg("the connection to the job was lost, which stops the command");
     follow(connect.await?, tty, (input, stdout), closed, progress, context).await
 }
@@ -210,13 +207,18 @@ async fn outputs(
 }
 
 /// How SIGINT and SIGTERM are handled.
-static SIGNALS: AtomicU8 = AtomicU8::new(EXIT_OK);
+static SIGNALS: AtomicU8 = AtomicU8::new(EXIT_FAILED);
 /// Exit with status 0.
 const EXIT_OK: u8 = 0;
-/// Exit with a failure status, because a job may have been started.
+/// Exit with a failure status, because the command has not finished.
 const EXIT_FAILED: u8 = 1;
 const FORWARD: u8 = 2;
 static INTERRUPTED: AtomicBool = AtomicBool::new(false);
+
+/// Makes SIGINT and SIGTERM exit with status 0, for a command that has no other normal end.
+pub(crate) fn run_until_interrupted() {
+    SIGNALS.store(EXIT_OK, Ordering::SeqCst);
+}
 
 /// The exit status for a signal, or `None` if it is forwarded to a job.
 pub fn status_of_signal(signal: u8) -> Option<u8> {

@@ -32,13 +32,13 @@ fn run() -> anyhow::Result<ExitCode> {
     Ok(ExitCode::from(status))
 }
 
-/// On SIGINT and SIGTERM, exits silently with status 0 like the original client, unless the command
-/// has started a job. Uses its own thread, because a prompt blocks that of the command.
+/// On SIGINT and SIGTERM, exits silently unless the command handles them. Uses its own thread,
+/// because a prompt blocks that of the command.
 fn exit_on_signal() -> anyhow::Result<()> {
     let runtime = current_thread()?;
+    let Ok(mut signals) = runtime.block_on(async { StopSignals::new() }) else { return Ok(()) };
     let wait = move || {
         runtime.block_on(async {
-            let Ok(mut signals) = StopSignals::new() else { return };
             loop {
                 if let Some(status) = cli::status_of_signal(signals.next().await) {
                     std::process::exit(status.into());

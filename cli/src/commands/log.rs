@@ -85,6 +85,9 @@ pub(crate) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()>
     if let Some(Action::Router(args)) = args.action.take() {
         return router::run(args, context).await;
     }
+    if args.follow {
+        crate::attached::run_until_interrupted();
+    }
     if args.follow && context.is_terminal() && args.grep.is_none() && args.since.is_none() {
         // As with `tail -f`, the latest lines show that the command works.
         args.number.get_or_insert_with(|| "10".to_owned());

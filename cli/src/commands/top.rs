@@ -61,6 +61,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         context.print(&usage.table(args.types))?;
         return usage.warning().map_or(Ok(()), |warning| context.stderr(warning));
     }
+    crate::attached::run_until_interrupted();
     let mut shown = (usage.table(args.types), usage.warning());
     loop {
         context.print_raw(&screen(&shown.0, shown.1.as_deref()))?;

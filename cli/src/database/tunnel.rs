@@ -33,6 +33,7 @@ pub(super) async fn run(db: Selection<'_>, port: u16, context: &mut Context<'_>)
     let Attached { controller, app, id, resource } = &database;
     drop(controller.connect_to_resource(app, id).await.map_err(request_failed)?);
 
+    crate::attached::run_until_interrupted();
     let client = client.fill(&resource.env, address.port());
     context.stderr(format!(
         "Forwarding {address} to the {} database of {app}. Press Ctrl-C to stop.\nConnect with: {}",

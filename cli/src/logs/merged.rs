@@ -42,6 +42,9 @@ pub(crate) async fn print(
     args: &Args,
     context: &mut Context<'_>,
 ) -> Result<()> {
+    if args.follow {
+        crate::attached::run_until_interrupted();
+    }
     let width = apps.iter().map(|(service, _)| service.len()).max().unwrap_or_default();
     let context = RefCell::new(context);
     let print = |service: &str, message: &Message| {
