@@ -28,8 +28,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 /// Runs a component on one thread, because its work is short and mostly waits for disk and network.
-/// With several threads, registrations in discoverd are 50 % slower (docs/benchmarks.md). The
-/// router has additional threads for requests.
+/// With several threads, registrations in discoverd are slower. The router has additional threads for requests.
 #[tokio::main(worker_threads = 1)]
 async fn run(command: component::Arguments) -> anyhow::Result<()> {
     kit_tls::install_provider();
