@@ -49,8 +49,8 @@ pub(crate) struct Cache {
     pub(crate) has_saved: bool,
     /// The last view of the cluster, with the changes reported since. Standby schedulers have one too.
     pub(crate) last_view: Option<View>,
-    /// Whether the last read of the whole cluster failed.
-    pub(crate) controller_unavailable: bool,
+    /// After a read of the whole cluster has hung, until when further reads have a short timeout.
+    pub(crate) short_reads_until: Option<Mono>,
     pub(crate) hosts: BTreeMap<HostId, KnownHost>,
     /// The last state reported to the controller for each job that hosts list.
     pub(crate) reported: BTreeMap<JobId, JobState>,

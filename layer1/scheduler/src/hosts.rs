@@ -24,8 +24,8 @@ use crate::view::View;
 const CONCURRENT_QUERIES: usize = 32;
 /// How long a host has sent no heartbeat when discoverd ends its registration.
 const REGISTRATION_LEASE: Duration = Duration::from_secs(10);
-/// Timeout for a host that did not answer the last time, and for saving in discoverd.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a host that may be down, and for saving in discoverd.
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Finds hosts, asks all of them for their jobs, saves them, and removes those that are gone for good.
 pub(crate) async fn refresh<C: Cluster>(
@@ -143,11 +143,10 @@ fn merge_sources(cache: &mut Cache, view: &View, listed: Vec<HostInfo>, now: Mon
 
 /// Asks all hosts, including those that are not registered at the moment.
 async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, now: Mono) {
-    let hosts =
-        cache.hosts.values().map(|host| (host.info.clone(), host.unresponsive_since.is_some()));
+    let hosts = cache.hosts.values().map(|host| (host.info.clone(), may_be_down(host, now)));
     let mut answers = futures_util::stream::iter(hosts.collect::<Vec<_>>())
-        .map(|(info, was_unresponsive)| async move {
-            let answer = query_host(cluster, &info, was_unresponsive).await;
+        .map(|(info, may_be_down)| async move {
+            let answer = query_host(cluster, &info, may_be_down).await;
             (info.id, answer)
         })
         .buffer_unordered(CONCURRENT_QUERIES);
@@ -165,13 +164,20 @@ async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, now: Mono) {
     }
 }
 
-/// Asks one host. The timeout is shorter if it did not answer the last time.
+/// Whether a host did not respond the last time, and has sent no heartbeat since, as far as is known. One that is still
+/// registered after a whole lease is running, and may only be slow.
+fn may_be_down(host: &KnownHost, now: Mono) -> bool {
+    let is_running = |since| host.listed && now.since(since) > REGISTRATION_LEASE;
+    host.unresponsive_since.is_some_and(|since| !is_running(since))
+}
+
+/// Queries one host. The timeout is shorter if it may be down, so that it does not delay every round.
 async fn query_host<C: Cluster>(
     cluster: &C,
     info: &HostInfo,
-    was_unresponsive: bool,
+    may_be_down: bool,
 ) -> Result<HostReport, Unavailable> {
-    if !was_unresponsive {
+    if !may_be_down {
         return cluster.host_report(info).await;
     }
     let answer = tokio::time::timeout(RETRY_TIMEOUT, cluster.host_report(info)).await;

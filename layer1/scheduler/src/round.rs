@@ -21,6 +21,7 @@ use host_api::ActiveJob;
 use kit_clock::{Mono, Wall};
 use kit_ids::{HostId, JobId};
 use placement::{FormationKey, Plan, Policy, Retry, Snapshot, Stop, StopReason};
+use tokio::time::Instant;
 
 use crate::cache::Cache;
 use crate::cluster::{Cluster, HostInfo, Unavailable};
@@ -32,6 +33,9 @@ const STARTUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// The part of the time until a host is lost that a read may take while the controller may be unavailable.
 const SHORT_READ: u32 = 6;
+/// How long reads stay short, in multiples of the time until a host is lost: one for the read that hung, and two
+/// in which a host can become lost.
+const SHORT_READS_PERIOD: u32 = 3;
 
 /// Runs the rounds of one scheduler.
 pub(crate) struct Scheduler<C> {
@@ -73,11 +77,9 @@ impl<C: Cluster> Scheduler<C> {
             Ok(view) => self.cache.last_view = Some(view),
             Err(error) => {
                 tracing::debug!(%error, "cannot read from the controller, retrying");
-                self.cache.controller_unavailable = true;
                 return false;
             }
         }
-        self.cache.controller_unavailable = false;
         true
     }
 
@@ -152,7 +154,10 @@ impl<C: Cluster> Scheduler<C> {
     ///
     /// The first requests have a short timeout, because the connection may be to a host that is down, or the
     /// controller may be waiting for its database. No host is checked meanwhile, and a break of half of `lost_after`
-    /// restarts the time until a host is lost. The rest of the read has that timeout only if it failed the last time.
+    /// restarts the time until a host is lost.
+    ///
+    /// The rest of the read has that timeout only after it has caused such a break, and only for a limited time,
+    /// because a slow controller may never meet it.
     async fn read_view(&mut self, now: Mono) -> Result<View, Unavailable> {
         let Self { cluster, policy, cache, .. } = self;
         let short = policy.lost_after / SHORT_READ;
@@ -166,10 +171,16 @@ impl<C: Cluster> Scheduler<C> {
         };
         let volumes =
             tokio::time::timeout(short, first).await.unwrap_or_else(|_| Err(no_answer()))?;
-        let timeout = if cache.controller_unavailable { short } else { policy.lost_after };
+        let is_short = cache.short_reads_until.is_some_and(|until| now < until);
+        let timeout = if is_short { short } else { policy.lost_after };
+        let started = Instant::now();
         let read = view::read(&**cluster, volumes, cache, policy, now);
         let read = tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| Err(no_answer()));
-        self.cache.controller_unavailable = read.is_err();
+        if read.is_ok() {
+            cache.short_reads_until = None;
+        } else if !is_short && started.elapsed() > policy.lost_after / 2 {
+            cache.short_reads_until = Some(now + policy.lost_after * SHORT_READS_PERIOD);
+        }
         read
     }
 

@@ -7,6 +7,7 @@ mod data;
 mod handle;
 mod healing;
 mod hosts;
+mod slow_peers;
 mod world;
 
 use controller_api::{JobState, RestartStep, ScaleRequest};

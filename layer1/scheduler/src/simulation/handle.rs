@@ -190,6 +190,10 @@ impl Cluster for Simulated {
         self.controller(|world| world.app == AppState::Present).await
     }
     async fn recorded(&self) -> Result<Vec<Job>, Unavailable> {
+        let latency = self.world().job_list_latency;
+        if let Some(latency) = latency {
+            tokio::time::sleep(latency).await;
+        }
         self.controller(|world| {
             let active = |job: &&Job| job.state.is_some_and(JobState::is_active);
             world.recorded.values().filter(active).cloned().collect()
@@ -279,6 +283,10 @@ impl Cluster for Simulated {
     async fn host_report(&self, host: &HostInfo) -> Result<HostReport, Unavailable> {
         if let Some(client) = self.served(&host.id) {
             return live::host_report(&client, &host.id).await;
+        }
+        let latency = self.world().hosts.get(&host.id).and_then(|simulated| simulated.latency);
+        if let Some(latency) = latency {
+            tokio::time::sleep(latency).await;
         }
         let answer = self.call(|world| {
             let simulated =

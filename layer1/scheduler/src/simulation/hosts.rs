@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 use std::task::Poll;
-use std::time::Duration;
 
 use controller_api::JobState;
 
@@ -329,28 +328,6 @@ async fn a_new_leader_replaces_lost_jobs_without_the_controller() {
     cluster.run(&mut standby, 5).await;
     let world = cluster.world();
     assert_eq!((world.alive(), active(&world), world.most_alive), (3, 3, 3));
-}
-
-/// The leader has a fencing token and a connection to a controller whose host is down. A round that takes half of
-/// `lost_after` would restart the time until that host is lost.
-#[tokio::test]
-async fn a_hanging_controller_does_not_interrupt_the_checks_of_hosts() {
-    let cluster = Simulated::new(&["a", "b", "c"], 3, 28);
-    let mut scheduler = cluster.scheduler();
-    cluster.run(&mut scheduler, 3).await;
-    cluster.world().controller_hangs = true;
-    cluster.world().cut_power("a");
-    // Timeouts run in real time. The round starts its timer first, so a slow machine cannot change their order.
-    let lost_after = Duration::from_millis(600);
-    scheduler.policy.lost_after = lost_after;
-    let long_break = async { tokio::time::sleep(lost_after / 2).await };
-    let is_in_time = tokio::select! {
-        biased;
-        () = cluster.round(&mut scheduler) => true,
-        () = long_break => false,
-    };
-    assert!(is_in_time, "the round waited for the controller for too long");
-    assert!(scheduler.cache.hosts.values().any(|host| host.unresponsive_since.is_some()));
 }
 
 /// An app was deployed after a standby scheduler had read the controller for the last time.

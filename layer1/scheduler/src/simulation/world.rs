@@ -36,6 +36,8 @@ pub(super) struct SimulatedHost {
     pub(super) refuses: Option<String>,
     /// Answers queries, but no orders.
     pub(super) hangs: bool,
+    /// How long it takes to list its jobs, in real time.
+    pub(super) latency: Option<Duration>,
     pub(super) memory: Bytes,
     /// The ids of its volumes.
     pub(super) volumes: BTreeSet<String>,
@@ -52,6 +54,7 @@ impl Default for SimulatedHost {
             listed: true,
             refuses: None,
             hangs: false,
+            latency: None,
             memory: Bytes::gib(8),
             volumes: BTreeSet::new(),
         }
@@ -139,6 +142,8 @@ pub(super) struct World {
     pub(super) controller_unavailable: bool,
     /// Requests to the controller get neither a response nor an error.
     pub(super) controller_hangs: bool,
+    /// How long the controller takes to list the jobs, in real time.
+    pub(super) job_list_latency: Option<Duration>,
     pub(super) discovery_unavailable: bool,
     /// Discoverd answers reads and cannot write.
     pub(super) no_quorum: bool,
@@ -204,6 +209,7 @@ impl World {
             calls_left: None,
             controller_unavailable: false,
             controller_hangs: false,
+            job_list_latency: None,
             discovery_unavailable: false,
             no_quorum: false,
             durable: DurableState::default(),

@@ -84,10 +84,18 @@ fn back_up(platform: &Platform, s3: &S3Server, identity: &Identity) -> anyhow::R
 async fn read(platform: &Platform, app: &str) -> anyhow::Result<String> {
     let page = || platform.fetch(&format!("http://{app}.{DOMAIN}/static/base.css"));
     let responds = until("the app responds", async || page().is_ok()).await;
-    responds.with_context(|| format!("{:?}\n{}", page(), platform.node.log()))?;
+    responds.with_context(|| format!("{:?}\n{}", page(), diagnostics(platform, app)))?;
     let rows = awkward::fingerprint(platform, app).await?;
     let volume = platform.flynn(&["-a", app, "exec", "web", "--", "sh", "-c", SUM_VOLUME])?;
     Ok([django::checksums(platform, app)?, volume, rows].concat())
+}
+
+/// The app's jobs, and the logs of everything that its start depends on.
+fn diagnostics(platform: &Platform, app: &str) -> String {
+    let logs = [app, "controller", "postgres"].map(|app| vec!["-a", app, "log", "-n", "60"]);
+    let commands = logs.into_iter().chain([vec!["-a", app, "ps", "--all"]]);
+    let outputs = commands.map(|args| platform.flynn(&args).unwrap_or_else(|it| it.to_string()));
+    outputs.chain([platform.node.log()]).collect::<Vec<_>>().join("\n")
 }
 
 async fn compare(platform: &Platform, app: &str, expected: &str) -> anyhow::Result<()> {
