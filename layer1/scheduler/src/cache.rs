@@ -19,6 +19,8 @@ pub(crate) struct KnownHost {
     pub(crate) report: HostReport,
     /// When it stopped answering.
     pub(crate) unresponsive_since: Option<Mono>,
+    /// Whether it has been considered lost since its last response.
+    pub(crate) was_lost: bool,
     /// Whether it is registered in discoverd.
     pub(crate) listed: bool,
 }
@@ -26,7 +28,8 @@ pub(crate) struct KnownHost {
 impl KnownHost {
     /// A host that has not been asked yet.
     pub(crate) fn new(info: HostInfo) -> Self {
-        Self { info, report: HostReport::default(), unresponsive_since: None, listed: false }
+        let report = HostReport::default();
+        Self { info, report, unresponsive_since: None, was_lost: false, listed: false }
     }
 }
 
@@ -49,7 +52,7 @@ pub(crate) struct Cache {
     pub(crate) has_saved: bool,
     /// The last view of the cluster, with the changes reported since. Standby schedulers have one too.
     pub(crate) last_view: Option<View>,
-    /// After a read of the whole cluster has hung, until when further reads have a short timeout.
+    /// After a slow read of the whole cluster has failed, until when further reads can have a short timeout.
     pub(crate) short_reads_until: Option<Mono>,
     pub(crate) hosts: BTreeMap<HostId, KnownHost>,
     /// The last state reported to the controller for each job that hosts list.
@@ -99,6 +102,12 @@ impl Cache {
     pub(crate) fn lists(&self, job: &JobId) -> bool {
         let host = job.host_part().parse().ok().and_then(|host: HostId| self.hosts.get(&host));
         host.is_some_and(|host| host.report.jobs.iter().any(|active| active.job.id == *job))
+    }
+
+    /// Whether a read of the whole cluster has a short timeout. It needs one only while a host is unresponsive.
+    pub(crate) fn has_short_reads(&self, now: Mono) -> bool {
+        self.short_reads_until.is_some_and(|until| now < until)
+            && self.hosts.values().any(|host| host.unresponsive_since.is_some())
     }
 
     /// The jobs that hosts list.

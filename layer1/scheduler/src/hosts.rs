@@ -28,11 +28,14 @@ const REGISTRATION_LEASE: Duration = Duration::from_secs(10);
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Finds hosts, asks all of them for their jobs, saves them, and removes those that are gone for good.
+///
+/// In a short read, all unresponsive hosts get the shorter timeout, because the normal one would take its whole time.
 pub(crate) async fn refresh<C: Cluster>(
     cluster: &C,
     cache: &mut Cache,
     view: &View,
     policy: &Policy,
+    is_short_read: bool,
     now: Mono,
 ) -> Result<(), Unavailable> {
     let listed = cluster.hosts().await?;
@@ -41,9 +44,10 @@ pub(crate) async fn refresh<C: Cluster>(
     }
     note_full_view(cache, policy, now);
     merge_sources(cache, view, listed, now);
-    query_hosts(cluster, cache, now).await;
+    query_hosts(cluster, cache, is_short_read, now).await;
     remove_lost(cache, view, policy, now);
     save(cluster, cache, view, policy, now).await;
+    note_losses(cache, policy, now);
     Ok(())
 }
 
@@ -72,7 +76,7 @@ pub(crate) async fn query_registered<C: Cluster>(
 ) -> Result<(), Unavailable> {
     let listed = cluster.hosts().await?;
     merge_sources(cache, &View::default(), listed, now);
-    query_hosts(cluster, cache, now).await;
+    query_hosts(cluster, cache, false, now).await;
     Ok(())
 }
 
@@ -81,8 +85,7 @@ pub(crate) fn planned_host(host: &KnownHost, cache: &Cache) -> Host {
     let state = match host.unresponsive_since {
         None if host.info.draining => HostState::Draining,
         None => HostState::Serving,
-        // It announced its shutdown and is deregistered: its jobs are replaced at once.
-        Some(since) if has_left(host) => {
+        Some(since) if host.was_lost || has_left(host) => {
             HostState::Left { since: unresponsive_since(since, cache) }
         }
         Some(since) => HostState::Unresponsive { since: unresponsive_since(since, cache) },
@@ -142,8 +145,11 @@ fn merge_sources(cache: &mut Cache, view: &View, listed: Vec<HostInfo>, now: Mon
 }
 
 /// Asks all hosts, including those that are not registered at the moment.
-async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, now: Mono) {
-    let hosts = cache.hosts.values().map(|host| (host.info.clone(), may_be_down(host, now)));
+async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, is_short_read: bool, now: Mono) {
+    let hosts = cache.hosts.values().map(|host| {
+        let is_suspect = is_short_read && host.unresponsive_since.is_some();
+        (host.info.clone(), is_suspect || may_be_down(host, now))
+    });
     let mut answers = futures_util::stream::iter(hosts.collect::<Vec<_>>())
         .map(|(info, may_be_down)| async move {
             let answer = query_host(cluster, &info, may_be_down).await;
@@ -153,7 +159,9 @@ async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, now: Mono) {
     while let Some((id, answer)) = answers.next().await {
         let Some(host) = cache.hosts.get_mut(&id) else { continue };
         match answer {
-            Ok(answer) => (host.report, host.unresponsive_since) = (answer, None),
+            Ok(answer) => {
+                (host.report, host.unresponsive_since, host.was_lost) = (answer, None, false)
+            }
             Err(error) => {
                 if host.unresponsive_since.is_none() {
                     tracing::warn!(host = %id, %error, "host is not responding");
@@ -182,6 +190,16 @@ async fn query_host<C: Cluster>(
     }
     let answer = tokio::time::timeout(RETRY_TIMEOUT, cluster.host_report(info)).await;
     answer.unwrap_or_else(|_| Err(Unavailable("timed out".to_owned())))
+}
+
+/// A lost host stays lost until it responds, even after a long break between rounds. Otherwise its jobs would count
+/// again, and their replacements would be stopped as surplus.
+fn note_losses(cache: &mut Cache, policy: &Policy, now: Mono) {
+    let lost: Vec<bool> =
+        cache.hosts.values().map(|host| is_lost(host, cache, policy, now)).collect();
+    for (host, is_lost) in cache.hosts.values_mut().zip(lost) {
+        host.was_lost |= is_lost;
+    }
 }
 
 /// Removes lost hosts that are not registered and have no jobs or volumes.
@@ -260,6 +278,7 @@ fn referenced(view: &View) -> BTreeSet<HostId> {
     of_jobs.chain(volumes.filter_map(|volume| volume.host_id.clone())).collect()
 }
 
+/// Whether a host announced its shutdown and is deregistered. Its jobs are replaced at once.
 fn has_left(host: &KnownHost) -> bool {
     host.info.draining && !host.listed
 }

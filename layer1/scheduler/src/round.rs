@@ -33,7 +33,7 @@ const STARTUP_WINDOW: Duration = Duration::from_secs(60);
 
 /// The part of the time until a host is lost that a read may take while the controller may be unavailable.
 const SHORT_READ: u32 = 6;
-/// How long reads stay short, in multiples of the time until a host is lost: one for the read that hung, and two
+/// How long reads stay short, in multiples of the time until a host is lost: one for the read that failed, and two
 /// in which a host can become lost.
 const SHORT_READS_PERIOD: u32 = 3;
 
@@ -156,11 +156,12 @@ impl<C: Cluster> Scheduler<C> {
     /// controller may be waiting for its database. No host is checked meanwhile, and a break of half of `lost_after`
     /// restarts the time until a host is lost.
     ///
-    /// The rest of the read has that timeout only after it has caused such a break, and only for a limited time,
+    /// The rest of the read has that timeout only after a longer read has failed, and only for a limited time,
     /// because a slow controller may never meet it.
     async fn read_view(&mut self, now: Mono) -> Result<View, Unavailable> {
         let Self { cluster, policy, cache, .. } = self;
         let short = policy.lost_after / SHORT_READ;
+        let started = Instant::now();
         let first = async {
             // The token makes sure that no scheduler with an older plan changes what is read from here on.
             if cluster.acquire_token().await? {
@@ -171,14 +172,13 @@ impl<C: Cluster> Scheduler<C> {
         };
         let volumes =
             tokio::time::timeout(short, first).await.unwrap_or_else(|_| Err(no_answer()))?;
-        let is_short = cache.short_reads_until.is_some_and(|until| now < until);
+        let is_short = cache.has_short_reads(now);
         let timeout = if is_short { short } else { policy.lost_after };
-        let started = Instant::now();
         let read = view::read(&**cluster, volumes, cache, policy, now);
         let read = tokio::time::timeout(timeout, read).await.unwrap_or_else(|_| Err(no_answer()));
         if read.is_ok() {
             cache.short_reads_until = None;
-        } else if !is_short && started.elapsed() > policy.lost_after / 2 {
+        } else if !is_short && started.elapsed() > short {
             cache.short_reads_until = Some(now + policy.lost_after * SHORT_READS_PERIOD);
         }
         read

@@ -27,6 +27,8 @@ use crate::round::Scheduler;
 const MAX_WAITING: usize = 256;
 /// Pause between rounds without any event.
 const RESYNC: Duration = Duration::from_secs(10);
+/// Longest time from the start of a round to the start of the next. After 15 s, the time until a host is lost restarts.
+const MAX_INTERVAL: Duration = Duration::from_millis(12_500);
 /// Pause between rounds while jobs start.
 const STARTING_PAUSE: Duration = Duration::from_millis(250);
 /// Pause between rounds while a host does not answer and is not lost yet.
@@ -281,6 +283,7 @@ async fn rounds(
         while let Ok(key) = changes.try_recv() {
             scheduler.watch(key);
         }
+        let started = Instant::now();
         let round = tokio::select! {
             round = scheduler.round(clock.mono(), clock.wall()) => round,
             // A scheduler that loses the leadership stops at once. The next leader finishes the recorded
@@ -305,9 +308,15 @@ async fn rounds(
                 if scheduler.has_unresponsive_hosts() { wait.min(UNRESPONSIVE_PAUSE) } else { wait }
             }
         };
+        let wait = wait.min(longest_pause(started.elapsed()));
         let _ = tokio::time::timeout(wait, wake.notified()).await;
         tokio::time::sleep(DEBOUNCE).await;
     }
+}
+
+/// The longest pause after a round of this duration. Even a very slow round gets one, to relieve the controller.
+fn longest_pause(round: Duration) -> Duration {
+    MAX_INTERVAL.saturating_sub(round).max(UNRESPONSIVE_PAUSE)
 }
 
 /// Logs an error once, however often it repeats.
@@ -370,6 +379,12 @@ fn until_next(plan: &Plan, now: Mono) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_slow_round_shortens_the_following_pause() {
+        let pause = |round| longest_pause(Duration::from_secs(round)).as_millis();
+        assert_eq!([0, 5, 10, 60].map(pause), [12_500, 7_500, 2_500, 2_000]);
+    }
 
     #[tokio::test]
     async fn it_is_unhealthy_while_its_rounds_keep_failing() {

@@ -47,7 +47,8 @@ pub(crate) async fn read<C: Cluster>(
     now: Mono,
 ) -> Result<View, Unavailable> {
     let mut view = read_records(cluster, volumes).await?;
-    hosts::refresh(cluster, cache, &view, policy, now).await?;
+    let is_short = cache.has_short_reads(now);
+    hosts::refresh(cluster, cache, &view, policy, is_short, now).await?;
     read_formations(cluster, &mut view).await?;
     read_other_formations(cluster, cache, &mut view, now).await?;
     // A restore replaces volumes in the transaction that starts their jobs, so they are read after all formations.

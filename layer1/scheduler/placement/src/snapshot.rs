@@ -91,7 +91,7 @@ pub enum HostState {
         /// The later of its last answer and this scheduler's first complete view of the cluster.
         since: Mono,
     },
-    /// Announced its shutdown and is gone. It counts as lost at once.
+    /// Announced its shutdown and is gone, or was lost before. It counts as lost at once.
     Left {
         /// The same time as for an unresponsive host.
         since: Mono,

@@ -48,7 +48,7 @@ impl<C: Cluster> Scheduler<C> {
         now: Mono,
         wall: Wall,
     ) -> Result<(), Unavailable> {
-        hosts::refresh(&*self.cluster, &mut self.cache, view, &self.policy, now).await?;
+        hosts::refresh(&*self.cluster, &mut self.cache, view, &self.policy, false, now).await?;
         self.has_unresponsive_hosts = hosts::has_unresponsive(&self.cache, &self.policy, now);
         self.restart_control_plane(wall).await;
         view.add_offline_orders(&self.cache);

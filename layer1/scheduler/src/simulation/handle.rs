@@ -194,6 +194,9 @@ impl Cluster for Simulated {
         if let Some(latency) = latency {
             tokio::time::sleep(latency).await;
         }
+        if self.world().job_list_fails {
+            return Err(Unavailable("no database connection".to_owned()));
+        }
         self.controller(|world| {
             let active = |job: &&Job| job.state.is_some_and(JobState::is_active);
             world.recorded.values().filter(active).cloned().collect()

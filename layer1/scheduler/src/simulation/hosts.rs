@@ -144,6 +144,24 @@ async fn jobs_of_a_lost_host_are_replaced_and_stopped_when_it_returns() {
 }
 
 #[tokio::test]
+async fn replacements_keep_running_after_a_break_between_rounds() {
+    let cluster = Simulated::new(&["a", "b", "c"], 3, 3);
+    let mut scheduler = cluster.scheduler();
+    cluster.run(&mut scheduler, 3).await;
+    cluster.world().host("a").unresponsive = true;
+    cluster.run(&mut scheduler, LOST_AFTER + ELSEWHERE_WITHIN).await;
+    cluster.world().at += u64::from(LOST_AFTER);
+    for _ in 0..LOST_AFTER + ELSEWHERE_WITHIN {
+        cluster.round(&mut scheduler).await;
+        assert_eq!(cluster.world().alive(), 4);
+    }
+    cluster.world().host("a").unresponsive = false;
+    cluster.run(&mut scheduler, 5).await;
+    let world = cluster.world();
+    assert_eq!((world.alive(), active(&world)), (3, 3));
+}
+
+#[tokio::test]
 async fn a_new_scheduler_waits_the_full_time_for_an_unresponsive_host() {
     let cluster = Simulated::new(&["a", "b"], 2, 5);
     let mut scheduler = cluster.scheduler();

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use kit_clock::Mono;
+
 use super::handle::Simulated;
 use crate::hosts::RETRY_TIMEOUT;
 use crate::round::Scheduler;
@@ -57,6 +59,53 @@ async fn a_hanging_job_list_neither_hides_a_lost_host_nor_blocks_later_reads() {
     assert_eq!(cluster.world().alive(), 4);
 }
 
+/// Runs a round in which the job list fails after more than the short timeout.
+async fn fail_slowly(cluster: &Simulated, scheduler: &mut Scheduler<Simulated>) {
+    cluster.world().job_list_latency = Some(SLOW);
+    cluster.world().job_list_fails = true;
+    cluster.round(scheduler).await;
+    cluster.world().job_list_fails = false;
+}
+
+#[tokio::test]
+async fn reads_are_short_after_a_slow_failure_while_a_host_is_unresponsive() {
+    let cluster = Simulated::new(&["a", "b", "c"], 3, 32);
+    let mut scheduler = cluster.scheduler();
+    scheduler.policy.lost_after = LOST_AFTER;
+    cluster.run(&mut scheduler, 3).await;
+    cluster.world().cut_power("a");
+    fail_slowly(&cluster, &mut scheduler).await;
+    cluster.world().job_list_latency = Some(Duration::from_secs(3600));
+    run_short_round(&cluster, &mut scheduler).await;
+}
+
+#[tokio::test]
+async fn reads_keep_their_timeout_while_all_hosts_respond() {
+    let cluster = Simulated::new(&["a"], 3, 33);
+    let mut scheduler = cluster.scheduler();
+    scheduler.policy.lost_after = LOST_AFTER;
+    cluster.world().job_list_latency = Some(Duration::from_secs(3600));
+    cluster.round(&mut scheduler).await;
+    cluster.world().job_list_latency = Some(SLOW);
+    cluster.run(&mut scheduler, 2).await;
+    assert_eq!(cluster.world().alive(), 3);
+}
+
+#[tokio::test]
+async fn a_hanging_host_does_not_make_a_short_read_fail() {
+    let cluster = Simulated::new(&["a", "b"], 2, 34);
+    let mut scheduler = cluster.scheduler();
+    scheduler.policy.lost_after = Duration::from_secs(60);
+    cluster.run(&mut scheduler, 3).await;
+    cluster.world().host("a").unresponsive = true;
+    cluster.run(&mut scheduler, 12).await;
+    scheduler.cache.short_reads_until = Some(Mono::from_origin(Duration::from_secs(3600)));
+    cluster.world().host("a").latency = Some(Duration::from_secs(11));
+    cluster.world().wanted = 3;
+    cluster.round(&mut scheduler).await;
+    assert_eq!(cluster.world().alive(), 3);
+}
+
 /// After a reboot, the scheduler starts before the controller.
 #[tokio::test]
 async fn jobs_start_when_the_controller_is_slow_after_an_outage() {
@@ -86,4 +135,22 @@ async fn a_slow_host_gets_jobs_again_after_it_has_missed_a_query() {
     }
     cluster.round(&mut scheduler).await;
     assert_eq!(cluster.world().alive(), 2);
+}
+
+#[tokio::test]
+async fn a_slow_host_gets_the_normal_timeout_after_a_short_read_has_failed() {
+    let cluster = Simulated::new(&["a"], 1, 35);
+    let mut scheduler = cluster.scheduler();
+    cluster.run(&mut scheduler, 3).await;
+    cluster.world().host("a").unresponsive = true;
+    cluster.run(&mut scheduler, 11).await;
+    scheduler.cache.short_reads_until = Some(Mono::from_origin(Duration::from_secs(3600)));
+    {
+        let mut world = cluster.world();
+        world.job_list_fails = true;
+        let host = world.host("a");
+        (host.unresponsive, host.latency) = (false, Some(RETRY_TIMEOUT.mul_f32(1.1)));
+    }
+    cluster.round(&mut scheduler).await;
+    assert!(scheduler.cache.hosts.values().all(|host| host.unresponsive_since.is_none()));
 }

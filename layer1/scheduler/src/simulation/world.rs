@@ -144,6 +144,7 @@ pub(super) struct World {
     pub(super) controller_hangs: bool,
     /// How long the controller takes to list the jobs, in real time.
     pub(super) job_list_latency: Option<Duration>,
+    pub(super) job_list_fails: bool,
     pub(super) discovery_unavailable: bool,
     /// Discoverd answers reads and cannot write.
     pub(super) no_quorum: bool,
@@ -210,6 +211,7 @@ impl World {
             controller_unavailable: false,
             controller_hangs: false,
             job_list_latency: None,
+            job_list_fails: false,
             discovery_unavailable: false,
             no_quorum: false,
             durable: DurableState::default(),
