@@ -13,10 +13,20 @@ packs=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$packs/lib/advice.sh"
 # shellcheck source=workspace.sh
 . "$packs/lib/workspace.sh"
+# shellcheck source=tool-versions.sh
+. "$packs/lib/tool-versions.sh"
 
 step() { printf -- '-----> %s\n' "$1"; }
 
 warn() { printf ' !     %s\n' "$@" >&2; }
+
+# Like warn, but only once in a build, whichever buildpacks or subshells call it.
+warn_once() {
+  local marker
+  marker=${TMPDIR:-/tmp}/warned-$(short_hash <<<"$*")
+  [ -e "$marker" ] || warn "$@"
+  : >"$marker"
+}
 
 fail() {
   warn "$@"
@@ -35,6 +45,14 @@ begin_build() {
   python3 -I "$packs/lib/windows.py" "$top"
   build=$(app_directory "$top")
   cd "$build" || exit
+  warn_about_other_builders
+}
+
+warn_about_other_builders() {
+  local file
+  for file in railpack.json nixpacks.toml; do
+    [ ! -f "$file" ] || warn_once "Ignoring $file: put start commands in a Procfile, and system packages in an Aptfile"
+  done
 }
 
 # Code that runs in the build may expect the directories of the app's volumes. Not every path can be created.
@@ -62,7 +80,7 @@ export_env() {
     name=${file##*/}
     case $name in
       '*' | PATH | HOME | TMPDIR | IFS | PORT | CDPATH | ENV | BASH_ENV | BASH* | SHELLOPTS | UID | EUID | PPID) ;;
-      GIT_* | LD_* | DYLD_* | FLYNN_RUNTIMES | NODE_EXTRA_CA_CERTS | SSL_CERT_FILE | JAVA_TOOL_OPTIONS) ;;
+      GIT_* | LD_* | DYLD_* | FLYNN_RUNTIMES | FLYNN_DEFAULTS | NODE_EXTRA_CA_CERTS | SSL_CERT_FILE | JAVA_TOOL_OPTIONS) ;;
       *) export "$name=$(cat "$file")" ;;
     esac
   done
@@ -81,6 +99,10 @@ need_json_object() {
 }
 
 has() { command -v "$1" >/dev/null; }
+
+# An app keeps the defaults of its first build. $FLYNN_DEFAULTS is the month of that build, or 0.5 if version 0.5.0 or
+# an earlier one ran it.
+has_old_defaults() { [ "${FLYNN_DEFAULTS:-}" = 0.5 ]; }
 
 # The process type web of the Procfile, if there is one.
 web_command() { sed -n 's/^[Ww]eb[[:space:]]*:[[:space:]]*//p' "$1/Procfile" 2>/dev/null | head -n 1 || true; }
