@@ -11,10 +11,14 @@ packs=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$packs/lib/conda.sh"
 # shellcheck source=advice.sh
 . "$packs/lib/advice.sh"
+# shellcheck source=downloads.sh
+. "$packs/lib/downloads.sh"
 # shellcheck source=workspace.sh
 . "$packs/lib/workspace.sh"
 # shellcheck source=tool-versions.sh
 . "$packs/lib/tool-versions.sh"
+# shellcheck source=sqlite.sh
+. "$packs/lib/sqlite.sh"
 
 step() { printf -- '-----> %s\n' "$1"; }
 
@@ -46,6 +50,7 @@ begin_build() {
   build=$(app_directory "$top")
   cd "$build" || exit
   warn_about_other_builders
+  check_sqlite
 }
 
 warn_about_other_builders() {

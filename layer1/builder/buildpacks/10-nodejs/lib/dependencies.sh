@@ -1,18 +1,5 @@
 # shellcheck shell=bash
-# Dependencies and build scripts of a Node.js app, sourced by bin/compile.
-
-# Whether package.json may contain the key, literally or with escapes. This is much faster than starting jq.
-may_have_key() {
-  local text=
-  read -rd '' text <package.json || true
-  [[ $text = *"\"$1\""* || $text = *\\[u/]* ]]
-}
-
-has_script() { may_have_key "$1" && jq -e --arg name "$1" '.scripts[$name] // empty | length > 0' package.json >/dev/null; }
-
-depends_on() {
-  may_have_key "$1" && jq -e --arg name "$1" '(.dependencies // {}) + (.devDependencies // {}) | has($name)' package.json >/dev/null
-}
+# Installs the dependencies of a Node.js app. Sourced by bin/compile.
 
 # Whether the current directory defines a workspace, or is the app's and has a lock file.
 is_install_root() {
@@ -35,12 +22,15 @@ install_dependencies() {
   local manager=$1 scripts=with
   export YARN_CACHE_FOLDER=$cache/yarn
   [ "${NODE_MODULES_CACHE:-}" != false ] || rm -rf "${cache:?}"/{npm/*,yarn,pnpm,bun,next}
-  if has_script heroku-prebuild; then run npm heroku-prebuild; fi
+  [ "$manager" != pnpm ] || configure_pnpm
+  if has_script heroku-prebuild; then run "$(script_runner)" heroku-prebuild; fi
   # Options that load a package would break every script until that package is installed.
   if [[ ! $app_node_options =~ (^|\ )(-r|--require|--import|--loader|--experimental-loader) ]]; then
     export npm_config_node_options=$app_node_options
   fi
   if needs_key; then scripts=without; else forget_key; fi
+  advise_if 'OUTDATED_LOCKFILE|LOCKFILE_CONFIG_MISMATCH|are in sync|lockfile (needs to be updated|would have been modified|had changes)' \
+    "The lock file does not match package.json: run '$manager install', commit the lock file, and push again."
   "install_with_$manager" "$scripts"
   if [ "$scripts" = without ]; then
     forget_key
@@ -67,8 +57,28 @@ install_with_npm() {
   fi
 }
 
+# Build scripts may call pnpm too, so its settings are variables. From version 11 on, it reads none of npm's.
+configure_pnpm() {
+  export npm_config_store_dir=$cache/pnpm pnpm_config_store_dir=$cache/pnpm
+  pnpm_default registry "${npm_config_registry:-${NPM_CONFIG_REGISTRY:-}}"
+  # Install scripts that nobody has approved are skipped with a warning, as before version 11.
+  grep -qs '^strictDepBuilds:' pnpm-workspace.yaml || pnpm_default strict_dep_builds false
+  # The buildpack installs the Node.js of devEngines.
+  has_old_defaults || [[ $(dev_engines runtime) != node\ * ]] || pnpm_default runtime false
+  # A cached result of an install script lacks the browser that the script downloads.
+  if grep -qsE 'puppeteer|playwright' pnpm-lock.yaml package.json; then
+    export npm_config_side_effects_cache=false pnpm_config_side_effects_cache=false
+  fi
+}
+
+# Usage: pnpm_default SETTING VALUE. Sets the variable of a setting, unless the app has it in either spelling.
+pnpm_default() {
+  local name=pnpm_config_$1 upper=PNPM_CONFIG_${1^^}
+  [ -z "$2" ] || [ -n "${!name:-}${!upper:-}" ] || export "$name=$2"
+}
+
 install_with_pnpm() {
-  local options=(--prod=false --reporter=append-only "--store-dir=$cache/pnpm")
+  local options=(--prod=false --reporter=append-only)
   [ ! -f pnpm-lock.yaml ] || options+=(--frozen-lockfile)
   [ "$1" = with ] || options+=(--ignore-scripts)
   CI=true pnpm install "${options[@]}"
@@ -120,8 +130,8 @@ configure_yarn() {
 run_install_scripts() {
   local script
   case $1 in
-    pnpm) pnpm rebuild "--store-dir=$cache/pnpm" ;;
-    yarn) if yarn_is_classic; then npm rebuild --loglevel=error; else yarn rebuild; fi ;;
+    pnpm) pnpm rebuild ;;
+    yarn) if yarn_is_classic; then npm rebuild --force --loglevel=error; else yarn rebuild; fi ;;
     npm) npm rebuild --loglevel=error ;;
     # Bun has no rebuild command. This installs from the cache, and runs the app's own scripts too.
     bun) rm -rf node_modules; install_with_bun with; return ;;
@@ -129,126 +139,4 @@ run_install_scripts() {
   for script in preinstall install postinstall prepare; do
     if has_script "$script"; then run "$1" "$script"; fi
   done
-}
-
-# Builds the packages of the workspace that the app depends on.
-build_workspace_dependencies() {
-  local directory directories
-  [ "$root" != "$build" ] || return 0
-  mapfile -t directories < <("$here/lib/workspace.cjs" "$root" "$build")
-  for directory in "${directories[@]}"; do
-    cd "$directory"
-    if has_script build; then NODE_ENV=${NODE_ENV:-production} run "$1" build; fi
-  done
-}
-
-run_build_scripts() {
-  local script flags
-  read -ra flags <<<"${NODE_BUILD_FLAGS:-}"
-  [ "$1" != npm ] || [ "${#flags[@]}" -eq 0 ] || flags=(-- "${flags[@]}")
-  if [ -n "$(package '.cacheDirectories // .cache_directories')" ]; then
-    warn 'Ignoring cacheDirectories in package.json: package downloads and the Next.js cache are kept automatically'
-  fi
-  export NODE_ENV=${NODE_ENV:-production}
-  [ -z "$app_node_options" ] || export NODE_OPTIONS=$app_node_options
-  if has_script heroku-postbuild; then script=heroku-postbuild; else script=build; fi
-  if has_script "$script"; then
-    # This makes SvelteKit's adapter-auto select the Node.js adapter.
-    if depends_on @sveltejs/adapter-auto; then export GCP_BUILDPACKS=1; fi
-    restore_next_cache
-    run "$1" "$script" "${flags[@]}"
-    keep_next_cache
-  else
-    echo 'None'
-  fi
-  unset NODE_OPTIONS
-}
-
-# The Next.js cache speeds up the next build but is not needed at run time.
-restore_next_cache() {
-  if depends_on next && [ -d "$cache/next" ] && [ ! -e .next ]; then
-    mkdir .next
-    mv "$cache/next" .next/cache
-  fi
-}
-
-keep_next_cache() {
-  [ -d .next/cache ] || return 0
-  rm -rf "$cache/next"
-  cp -a .next/cache "$cache/next"
-  rm -rf .next/cache/{swc,turbopack,webpack}
-}
-
-prune() {
-  local reason
-  reason=$(why_not_prune "$1")
-  if [ -n "$reason" ]; then
-    echo "Skipped: $reason"
-  elif [ -f .pnp.cjs ]; then
-    prune_plug_and_play
-  elif [ -d node_modules ]; then
-    "$here/lib/prune.cjs" .
-  fi
-}
-
-why_not_prune() {
-  local production
-  case $1 in
-    npm) production=${NPM_CONFIG_PRODUCTION:-${npm_config_production:-}} ;;
-    yarn) production=${YARN_PRODUCTION:-} ;;
-    *) production= ;;
-  esac
-  if [ "$production" = false ]; then
-    echo "production mode is disabled for $1"
-  elif [ "${PNPM_SKIP_PRUNING:-}" = true ] || [ "${YARN2_SKIP_PRUNING:-}" = true ]; then
-    echo 'PNPM_SKIP_PRUNING or YARN2_SKIP_PRUNING is set'
-  elif [ "$NODE_ENV" != production ]; then
-    echo "NODE_ENV is $NODE_ENV"
-  fi
-}
-
-# With Plug'n'Play, .pnp.cjs lists the packages. Yarn regenerates it for production.
-prune_plug_and_play() {
-  local archive
-  if [[ $(yarn --version) = [23].* ]]; then
-    echo 'Skipped: pruning requires Yarn 4 or later'
-    return
-  fi
-  yarn workspaces focus --all --production
-  for archive in .yarn/cache/*.zip; do
-    grep -qF "${archive##*/}" .pnp.cjs || rm -f "$archive"
-  done
-}
-
-# These servers listen only on localhost by default.
-listen_on_all_addresses() {
-  local name
-  if depends_on fastify-cli; then echo 'export FASTIFY_ADDRESS="${FASTIFY_ADDRESS:-0.0.0.0}"'; fi
-  for name in astro nuxt @adonisjs/core; do
-    if depends_on "$name"; then echo 'export HOST="${HOST:-0.0.0.0}"'; fi
-  done
-}
-
-write_profile() {
-  mkdir -p .profile.d
-  cat >.profile.d/nodejs.sh <<PROFILE
-export PATH="$programs:$build/node_modules/.bin:$root/node_modules/.bin:\$PATH"
-export NODE_ENV="\${NODE_ENV:-production}"
-export npm_config_update_notifier=false pnpm_config_verify_deps_before_run=false
-PROFILE
-  if [ -f "$root/.pnp.cjs" ]; then
-    # Lets processes that are started without yarn resolve their packages too.
-    cat >>.profile.d/nodejs.sh <<PROFILE
-export YARN_ENABLE_GLOBAL_CACHE=false YARN_ENABLE_TELEMETRY=0
-export NODE_OPTIONS="--require $root/.pnp.cjs$([ ! -f "$root/.pnp.loader.mjs" ] || echo " --experimental-loader $root/.pnp.loader.mjs") \${NODE_OPTIONS:-}"
-PROFILE
-  fi
-  listen_on_all_addresses >>.profile.d/nodejs.sh
-  if depends_on @sveltejs/kit; then
-    # Derive the app's origin from the router's headers.
-    echo 'export PROTOCOL_HEADER="${PROTOCOL_HEADER:-x-forwarded-proto}"' >>.profile.d/nodejs.sh
-  fi
-  if [ -n "${FLYNN_EXPORT:-}" ]; then
-    echo "export PATH=\"$programs:$build/node_modules/.bin:\$PATH\" npm_config_nodedir=\"$npm_config_nodedir\"" >"$FLYNN_EXPORT"
-  fi
 }

@@ -11,14 +11,17 @@ prepare_cache() {
 
 # Usage: npm_view PACKAGE RANGE FIELD…. Prints the fields of the matching versions as JSON, or nothing.
 npm_view() {
-  local output name=$1 range=$2
+  local output name=$1 range=$2 outside=$TMPDIR/npm-view
   shift 2
   # npm would interpret these as repository URLs.
   [[ $range != *[/:@]* ]] || return 0
-  output=$(npm view --json "$name@$range" "$@" 2>/dev/null) ||
+  # In the project, npm would enforce its devEngines. Only the project's registry settings apply here.
+  mkdir -p "$outside"
+  [ ! -f .npmrc ] || cp -f .npmrc "$outside/"
+  output=$(npm view --prefix "$outside" --json "$name@$range" "$@" 2>"$outside/errors") ||
     case $(jq -r '.error.code // empty' <<<"$output" 2>/dev/null) in
       E404 | ETARGET | EINVALIDTAGNAME) return 0 ;;
-      *) jq -r '.error.summary // "no connection"' <<<"$output" >&2; return 1 ;;
+      *) jq -er '.error.summary // empty' <<<"$output" >&2 2>/dev/null || cat "$outside/errors" >&2; return 1 ;;
     esac
   printf '%s' "$output"
 }
@@ -36,7 +39,9 @@ choose_manager() {
     fail "found lock files of several package managers (${locks[*]}):" \
       'keep the one you use, remove the others from the repository, and push again'
   fi
-  requested=$(package '.packageManager // (.engines // {} | [("npm", "pnpm", "yarn", "bun") as $name | select(has($name)) | $name][0])')
+  requested=$(package .packageManager)
+  [ -n "$requested" ] || requested=$(dev_engines packageManager | sed -n '1s/ /@/p')
+  [ -n "$requested" ] || requested=$(package '.engines // {} | [("npm", "pnpm", "yarn", "bun") as $name | select(has($name)) | $name][0]')
   if [ -f bun.lock ] || [ -f bun.lockb ]; then
     if [ "${#locks[@]}" -eq 0 ] || [[ $requested = bun@* ]]; then
       locks=(bun)
@@ -55,12 +60,15 @@ choose_manager() {
   esac
 }
 
-# The requested version or range: packageManager (pnpm@9.1.0+sha512.…), engines, or the version that wrote the lock
-# file.
+# The requested version or range: packageManager (pnpm@9.1.0+sha512.…), engines, a version for developers' machines, or
+# the version that wrote the lock file.
 requested_manager() {
   local requested
   requested=$(exact_manager "$1")
   [ -n "$requested" ] || requested=$(package ".engines.$1")
+  [ -n "$requested" ] || requested=$(dev_engines packageManager | sed -n "s/^$1 \([^+]*\).*/\1/p" | head -n 1)
+  [ -n "$requested" ] || has_old_defaults || requested=$(volta_version "$1")
+  [ -n "$requested" ] || [ -f ".$1-version" ] || requested=$(tool_version "$1")
   [ -n "$requested" ] || requested=$("$1_of_lock")
   echo "$requested"
 }
@@ -76,8 +84,20 @@ pnpm_of_lock() {
     5.[0-3]) echo 6 ;;
     5.*) echo 7 ;;
     6.*) echo 8 ;;
-    *) echo 9 ;;
+    *) current_pnpm ;;
   esac
+}
+
+# Versions 9 to 12 write the same lock file, but read their settings from different places.
+current_pnpm() {
+  if has_old_defaults && { [ ! -f pnpm-workspace.yaml ] || grep -q '^packages *:' pnpm-workspace.yaml; }; then
+    echo 9
+  elif [ -n "$(package .pnpm)" ] || grep -qsE '^(only|never|ignored)BuiltDependencies' pnpm-workspace.yaml ||
+    grep -qsE '^[a-z-]*(hoist|linker|peer|workspace|shamefully|symlink)[a-z-]*(\[\])? *=' .npmrc; then
+    echo 10
+  else
+    echo '>=10 <13'
+  fi
 }
 
 yarn_of_lock() {
@@ -108,17 +128,21 @@ package_of() {
 # Installs a package manager as a runtime, because `web: yarn start` needs it too. Corepack would download it at run
 # time.
 install_manager() {
-  local requested manager_package
+  local requested
   requested=$(requested_manager "$1")
   # Node.js includes an npm, which is replaced only if it does not match.
   if [ "$1" = npm ]; then
     [ -n "$requested" ] || return 0
     [ -z "$(jq -r .version "$npm_config_nodedir/lib/node_modules/npm/package.json" | semver_match "$requested")" ] || return 0
   fi
-  manager_package=$(package_of "$1")
-  provide --match semver_match --key "$manager_package $node_version" \
-    --hint "set engines or packageManager in package.json to a version that supports Node.js $node_version" \
-    used "$1" "$1" "$requested" 'manager_npm:the npm registry'
+  install_from_npm "$1" "$(package_of "$1")" "$requested" \
+    "set engines or packageManager in package.json to a version that supports Node.js $node_version"
+}
+
+# Usage: install_from_npm NAME PACKAGE RANGE HINT. Installs a package's commands as a runtime.
+install_from_npm() {
+  local manager_package=$2
+  provide --match semver_match --key "$manager_package $node_version" --hint "$4" used "$1" "$1" "$3" 'manager_npm:the npm registry'
   use "$place/bin"
 }
 
@@ -134,6 +158,9 @@ manager_npm_install() {
     ln -s bun "$1/bin/bunx"
     return
   fi
+  # From version 12 on, pnpm's install script replaces a wrapper by the native program.
+  file=$1/lib/@pnpm/exe.${arch_name[node]}/pnpm
+  if [ -f "$file" ]; then mv "$file" "$1/lib/pnpm/pnpm" && rm -r "$1/lib/@pnpm"; fi
   for file in "$1"/lib/.bin/*; do ln -s "../lib/.bin/${file##*/}" "$1/bin/${file##*/}"; done
 }
 

@@ -1,18 +1,20 @@
 # shellcheck shell=bash
 # Installs the requested version of Node.js. Sourced by bin/compile.
 
-default_node=22.x
+# shellcheck source=package.sh
+. "$(dirname "${BASH_SOURCE[0]}")/package.sh"
+
 node_package=node-${arch_name[node]}
 
-package() { jq -r "$1 // empty" package.json; }
-
-# The Node.js range that the current directory requests, from package.json or else from .nvmrc or .node-version.
+# The Node.js range that the current directory requests, from package.json or else from a version manager's file.
 requested_node() {
   local range file
   range=$(package .engines.node)
   for file in .nvmrc .node-version; do
     [ -n "$range" ] || range=$(grep -vE '^[[:space:]]*(#|$)' "$file" 2>/dev/null | head -n 1 | tr -d '[:space:]' || true)
   done
+  [ -n "$range" ] || range=$(development_node)
+  [ -n "$range" ] || range=$(tool_version node nodejs)
   case ${range,,} in
     node | latest | current | stable) echo '*' ;;
     lts | 'lts/*' | --lts) echo "$(newest_lts "$(date +%Y)" "$(date +%-m)").x" ;;
@@ -21,6 +23,24 @@ requested_node() {
     lts/iron) echo 20.x ;; lts/jod) echo 22.x ;; lts/krypton) echo 24.x ;; lts/lithium) echo 26.x ;;
     *) echo "$range" ;;
   esac
+}
+
+# The version that Volta or devEngines selects on developers' machines.
+development_node() {
+  local range
+  range=$(volta_version node)
+  [ -n "$range" ] || range=$(dev_engines runtime | sed -n 's/^node //p' | head -n 1)
+  if [ -n "$range" ] && has_old_defaults; then
+    warn_once "Ignoring Node.js $range in volta or devEngines, because this app was first built without it. To use it, $(version_advice node)"
+  else
+    echo "$range"
+  fi
+}
+
+# The active LTS version at the time of the app's first build.
+default_node() {
+  local month=${FLYNN_DEFAULTS:-$(date -u +%Y-%m)}
+  if has_old_defaults; then echo 22.x; else echo "$(newest_lts "${month%-*}" $((10#${month#*-}))).x"; fi
 }
 
 # The newest LTS major version in a given year and month. LTS begins in October: for every even release up to 26 (2026),
@@ -35,9 +55,9 @@ semver_match() { "$here/lib/newest.cjs" --range "$1"; }
 install_node() {
   local range major='' sources=("node_official:$(host_of "$(node_mirror)")" node_conda:conda-forge)
   range=$(requested_node)
-  [ -n "$range" ] || range=$(cd "$root" && requested_node)
+  [ -n "$range" ] || [ "$root" = "$PWD" ] || range=$(cd "$root" && requested_node)
   if [ -z "$range" ]; then
-    range=$default_node
+    range=$(default_node)
     echo "package.json does not set engines.node; using $range"
     advise_if "$(node_version_errors)" "Node.js $range was chosen by default. To use another version, set engines.node in package.json."
   fi

@@ -1,7 +1,8 @@
 #!/usr/bin/env node
 // Removes development dependencies from node_modules and nothing else: compiled add-ons, generated code and patched
 // files stay, whereas the package managers' own commands would reinstall. It follows Node.js module resolution, so it
-// works with every package manager's layout. Usage: prune.cjs DIRECTORY
+// works with every package manager's layout. Usage: prune.cjs DIRECTORY [APP PACKAGE…]
+// It removes nothing if the app would lose one of these packages, since tools load others that they do not declare.
 const fs = require('fs')
 const path = require('path')
 const { json, members } = require('./workspace.cjs')
@@ -99,6 +100,11 @@ function dangling (directory) {
 
 let removed = 0
 mark()
+const used = process.argv.slice(4).filter(name => !needed.has(find(fs.realpathSync(process.argv[3]), name)))
+if (used.length) {
+  console.log("Skipped: the app's commands use " + used.join(', '))
+  process.exit(0)
+}
 for (const place of Array.from(needed).concat(top)) {
   if (!inModules(place.slice(top.length))) sweep(path.join(place, 'node_modules'))
 }

@@ -1,0 +1,214 @@
+#!/usr/bin/env bash
+# How the Node.js buildpack chooses versions, start commands and the packages to keep. Usage: nodejs.sh [TEST_PREFIX]
+# shellcheck source=layer1/builder/tests/buildpacks/lib.sh
+. "$(dirname "$0")/lib.sh"
+
+# Usage: build DEPENDENCY SCRIPTS FILE…. Creates a project whose build has written these files.
+build() {
+  local file
+  find . -mindepth 1 -delete
+  put package.json "{\"dependencies\": {\"$1\": \"1\"}, \"scripts\": {$2}}"
+  touch -d '1 second ago' "$TMPDIR/node-build-started"
+  touch "$TMPDIR/node-pruned"
+  for file in "${@:3}"; do put "$file" '{}'; done
+}
+
+old_web() { FLYNN_DEFAULTS=0.5 web 10-nodejs; }
+
+# Prints the messages of a bin/release that must fail.
+refusal() { ! "$packs/10-nodejs/bin/release" "$app" "$TMPDIR/cache" 2>&1 || echo 'no failure'; }
+
+test_an_app_keeps_the_default_version_of_its_first_build() {
+  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs default_node)" 22.x
+  same "$(FLYNN_DEFAULTS=2027-01 value 10-nodejs default_node)" 26.x
+  same "$(FLYNN_DEFAULTS=2027-09 value 10-nodejs default_node)" 26.x
+  same "$(FLYNN_DEFAULTS=2027-11 value 10-nodejs default_node)" 27.x
+}
+
+test_version_managers_select_node() {
+  put package.json '{}'
+  put .tool-versions 'nodejs 20.11.0' 'pnpm 10.1.0'
+  same "$(value 10-nodejs 'requested_node; requested_manager pnpm')" $'20.11.0\n10.1.0'
+  put package.json '{"devEngines": {"runtime": [{"name": "bun"}, {"name": "node", "version": "^24"}]}}'
+  same "$(value 10-nodejs requested_node)" '^24'
+  put package.json '{"volta": {"node": "22.1.0", "yarn": "1.22.1"}}'
+  same "$(value 10-nodejs 'requested_node; requested_manager yarn')" $'22.1.0\n1.22.1'
+  contains "$(FLYNN_DEFAULTS=0.5 value 10-nodejs 'echo "[$(requested_node)]"')" $'\n[]'
+  put .nvmrc 18
+  same "$(value 10-nodejs requested_node)" 18
+}
+
+test_dev_engines_select_the_package_manager() {
+  put package.json '{"devEngines": {"packageManager": {"name": "pnpm", "version": "^12.1.0"}}, "scripts": {"start": "node ."}}'
+  same "$(value 10-nodejs 'choose_manager; requested_manager pnpm')" $'pnpm\n^12.1.0'
+  same "$(web 10-nodejs)" 'pnpm start'
+  put package.json '{"devEngines": {"packageManager": [{"name": "pnpm"}, {"name": "npm"}]}, "scripts": {"start": "node ."}}'
+  same "$(web 10-nodejs)" 'npm start'
+}
+
+test_registry_queries_ignore_the_project_and_report_their_error() {
+  put package.json '{"devEngines": {"packageManager": {"name": "pnpm", "onFail": "error"}}}'
+  put .npmrc "registry=$mirror/npm/" 'fetch-retries=0' "cache=$TMPDIR/npm"
+  put "$www/npm/pnpm" '{"name": "pnpm", "dist-tags": {"latest": "12.0.0"}, "versions": {"12.0.0": {"name": "pnpm", "version": "12.0.0"}}}'
+  export npm_config_update_notifier=false
+  unset npm_config_registry NPM_CONFIG_REGISTRY
+  contains "$(in_pack 10-nodejs 'npm_view pnpm 12 version')" '"12.0.0"'
+  put "$www/npm/pnpm" 'maintenance'
+  contains "$(in_pack 10-nodejs 'npm_view pnpm 12.0 version --prefer-online')" JSON
+}
+
+test_pnpm_follows_the_place_of_its_settings() {
+  put package.json '{}'
+  put pnpm-lock.yaml "lockfileVersion: '9.0'"
+  same "$(value 10-nodejs pnpm_of_lock)" '>=10 <13'
+  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs pnpm_of_lock)" 9
+  put pnpm-workspace.yaml 'allowBuilds:' '  sharp: false'
+  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs pnpm_of_lock)" '>=10 <13'
+  put pnpm-workspace.yaml 'onlyBuiltDependencies: [sharp]'
+  same "$(value 10-nodejs pnpm_of_lock)" 10
+  rm pnpm-workspace.yaml
+  put .npmrc shamefully-hoist=true
+  same "$(value 10-nodejs pnpm_of_lock)" 10
+  put .npmrc 'registry=https://registry.example'
+  same "$(value 10-nodejs pnpm_of_lock)" '>=10 <13'
+  put package.json '{"pnpm": {"overrides": {"a": "1"}}}'
+  same "$(value 10-nodejs pnpm_of_lock)" 10
+}
+
+test_pnpm_gets_the_mirror_unless_the_app_has_a_registry() {
+  local print='configure_pnpm; printenv pnpm_config_registry || echo none'
+  put package.json '{}'
+  export npm_config_registry=$mirror
+  same "$(value 10-nodejs "$print")" "$mirror"
+  same "$(PNPM_CONFIG_REGISTRY=own value 10-nodejs "$print")" none
+}
+
+test_the_output_decides_the_start_command() {
+  local dependency scripts files want
+  while IFS='|' read -r dependency scripts files want; do
+    read -ra files <<<"$files"
+    build "$dependency" "$scripts" "${files[@]}"
+    same "$dependency: $(web 10-nodejs)" "$dependency: $want"
+  done <<'CASES'
+@docusaurus/core|"start": "docusaurus start"|build/index.html build/404.html|/runner/static build
+react-scripts|"start": "react-scripts start"|build/index.html node_modules/.bin/react-scripts|/runner/static build index.html
+gatsby|"start": "npm run develop", "develop": "gatsby develop"|public/index.html public/404.html|/runner/static public
+hexo|"build": "hexo generate"|public/index.html public/a/index.html|/runner/static public
+ember-cli|"start": "cross-env A=1 ember serve"|dist/index.html|/runner/static dist index.html
+vite|"start": "react-router-serve ./build/server/index.js"|build/client/index.html|/runner/static build/client index.html
+vite|"start": "vite preview --host"|dist/index.html|/runner/static dist index.html
+@solidjs/start|"dev": "vite"|.output/nitro.json .output/server/index.mjs|node .output/server/index.mjs
+@analogjs/platform|"start": "vite"|dist/analog/nitro.json dist/analog/server/index.mjs dist/client/index.html|node dist/analog/server/index.mjs
+@angular/core|"start": "ng serve"|dist/a/browser/index.html dist/a/server/server.mjs|node dist/a/server/server.mjs
+@tanstack/react-start|"dev": "vite dev"|dist/client/a.js dist/server/server.js|srvx serve --prod --entry dist/server/flynn.mjs --static ../client
+next|"start": "next start"|.next/BUILD_ID .next/standalone/server.js|node .next/standalone/server.js
+next|"start": "prisma migrate deploy && next start"|.next/BUILD_ID .next/standalone/server.js|npm start
+@adonisjs/core|"start": "node bin/server.js"|build/bin/server.js|node build/bin/server.js
+express|"start": "webpack --config a.js && node app.js --stage dev"|dist/index.html|npm start
+express|"start": "nodemon app.js"|app.js|npm start
+express|"build": "typedoc"|index.js docs/index.html|node index.js
+CASES
+}
+
+test_an_exported_next_app_is_a_static_site() {
+  build next '"start": "next start"' .next/BUILD_ID out/index.html out/404.html
+  put .next/required-server-files.json '{"config": {"output": "export"}}'
+  same "$(web 10-nodejs)" '/runner/static out'
+  same "$(old_web)" '/runner/static out'
+}
+
+test_an_existing_app_keeps_its_start_command() {
+  build next '"start": "next start"' .next/BUILD_ID .next/standalone/server.js node_modules/next/a
+  same "$(old_web) $(ls node_modules)" 'npm start next'
+  build react-scripts '"start": "react-scripts start"' build/index.html node_modules/.bin/react-scripts
+  same "$(old_web)" 'npm start'
+  contains "$(cat "$TMPDIR/stderr")" 'runs a development server'
+  build @angular/core '"start": "ng serve"' dist/a/browser/index.html dist/a/server/server.mjs
+  same "$(old_web)" '/runner/static dist/a/browser index.html'
+  build cron '"dev": "node ."' index.js docs/index.html
+  same "$(old_web)" ''
+}
+
+test_a_push_that_cannot_work_says_why() {
+  build vite '"start": "vite --open"' index.ts
+  contains "$(refusal)" 'runs a development server'
+  contains "$(refusal)" 'add a build script'
+  build express '"start": "node dist/main.js"'
+  contains "$(refusal)" 'runs dist/main.js, which is not in the repository'
+  build nuxt '"dev": "nuxt dev"' .output/server/index.mjs wrangler.jsonc
+  put .output/nitro.json '{"preset": "cloudflare-module"}'
+  contains "$(refusal)" 'built for Cloudflare Workers'
+  build vite '"dev": "vite"' dist/client/index.html dist/server/entry.js
+  contains "$(refusal)" 'no start script'
+  put Procfile 'web: node own.js'
+  contains "$(refusal)" 'no failure'
+}
+
+test_a_complete_server_needs_no_node_modules() {
+  local files=(.output/nitro.json .output/server/index.mjs node_modules/a/index.js)
+  build nuxt '' "${files[@]}"
+  same "$(web 10-nodejs; ls)" $'node .output/server/index.mjs\npackage.json'
+  build nuxt '"db:migrate": "a"' "${files[@]}"
+  contains "$(web 10-nodejs; ls)" node_modules
+  build nuxt '' "${files[@]}" Procfile
+  contains "$(web 10-nodejs; ls)" node_modules
+  build nuxt '' "${files[@]}"
+  ln -s ../node_modules/a .output/a
+  contains "$(web 10-nodejs; ls)" node_modules
+}
+
+test_servers_are_prepared_for_the_router() {
+  local load='. "$here/lib/servers.sh"'
+  build next '' .next/standalone/server.js .next/standalone/public/traced .next/static/a.js public/{traced,logo.svg}
+  same "$(in_pack 10-nodejs "$load; prepare_server")" 'status 0'
+  same "$(cat .next/standalone/{public/logo.svg,.next/static/a.js})" $'{}\n{}'
+  build astro '' dist/server/entry.mjs
+  put dist/server/chunks/a.mjs 'f({"allowedDomains":[],"a":1})' 'f({"allowedDomains": [{"hostname":"a"}]})'
+  same "$(value 10-nodejs "$load; prepare_server; cat dist/server/chunks/a.mjs")" $'f({"allowedDomains":[{}],"a":1})\nf({"allowedDomains": [{"hostname":"a"}]})'
+  build @angular/core '' dist/a/server/server.mjs
+  put dist/a/server/angular-app-engine-manifest.mjs 'allowedHosts: ["example.com"],'
+  lacks "$(value 10-nodejs "$load; server_variables")" NG_ALLOWED_HOSTS
+  put dist/a/server/angular-app-engine-manifest.mjs 'allowedHosts: [],'
+  contains "$(value 10-nodejs "$load; server_variables")" 'NG_ALLOWED_HOSTS *'
+}
+
+used() { python3 -I "$packs/10-nodejs/lib/commands.py" . "$@" | paste -sd ' '; }
+
+test_commands_keep_the_development_packages_that_they_use() {
+  put package.json '{"devDependencies": {"drizzle-kit": "1", "typescript": "1", "dotenv": "1", "kysely": "1", "@types/pg": "1"},' \
+    '"dependencies": {"prisma": "1"}, "scripts": {"db:push": "drizzle-kit push", "start": "node server.js", "loop": "yarn loop"}}'
+  put node_modules/typescript/package.json '{"bin": {"tsc": "a"}}'
+  put server.js 'if (development) require("typescript")'
+  same "$(used 'npm start')" ''
+  same "$(used 'tsc && node -r dotenv/config .' 'npm run loop')" 'dotenv typescript'
+  put Procfile 'release: pnpm run --silent db:push'
+  same "$(used)" drizzle-kit
+  put Procfile 'release: ./release'
+  put release '#!/bin/sh' '# no tsc' 'node db/migrate.js'
+  put db/migrate.js 'import { a } from "../lib/db.js"'
+  put lib/db.ts "import type { A } from 'typescript'" 'import {' '  Kysely' "} from 'kysely'"
+  same "$(used)" kysely
+  rm Procfile
+  put app.json '{"scripts": {"postdeploy": "npx prisma db seed"}}'
+  put prisma.config.ts 'import "dotenv/config"'
+  same "$(used)" dotenv
+}
+
+test_nothing_is_pruned_if_a_command_would_lose_a_package() {
+  put package.json '{"dependencies": {"a": "1"}, "devDependencies": {"b": "1", "tool": "1", "driver": "1"}}'
+  put node_modules/a/package.json '{"dependencies": {"b": "1"}}'
+  for name in b tool driver; do put "node_modules/$name/package.json" '{}'; done
+  contains "$("$packs/10-nodejs/lib/prune.cjs" . . b tool)" "commands use tool"
+  same "$(echo node_modules/*)" 'node_modules/a node_modules/b node_modules/driver node_modules/tool'
+  same "$("$packs/10-nodejs/lib/prune.cjs" . . b)" '2 packages removed'
+}
+
+test_downloads_are_kept_for_jobs() {
+  export HOME=$TMPDIR/home
+  build puppeteer '' node_modules/puppeteer/package.json "$HOME"/.cache/{puppeteer/chrome,ms-playwright/firefox,other/a}
+  put package.json '{"dependencies": {"puppeteer": "1"}, "devDependencies": {"@playwright/test": "1"}}'
+  contains "$(in_pack 10-nodejs 'keep_downloads; keep_downloads')" 'status 0'
+  same "$(find .cache -type f)" .cache/puppeteer/chrome
+}
+
+run_tests "$@"
