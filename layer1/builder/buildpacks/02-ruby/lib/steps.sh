@@ -11,7 +11,8 @@ requested_ruby() {
   if [ -z "$text" ] && grep -qE '^ruby .*\.tool-versions' Gemfile; then
     text=$(sed -nE 's/^ruby +([0-9.]+).*/\1/p' .tool-versions)
   fi
-  echo "$text"
+  [ -n "$text" ] || text=$(tool_version ruby) || exit
+  echo "${text#ruby-}"
 }
 
 # Resolves the requirements of a Gemfile's `ruby` line: to the stack's Ruby if it matches, or else to the lower bound's
@@ -97,6 +98,8 @@ ruby_conda_install() {
     s,"[^" ]*-conda[a-z0-9_]*-linux-gnu-,",; s,= "/[^" ]*/bin/,= ",; }' "$1"/lib/ruby/*/*/rbconfig.rb
 }
 
+lock_has_platform() { grep -qE "^  (${arch_name[rubygems]}(-gnu)?|ruby)"$'\r?$' Gemfile.lock; }
+
 install_gems() {
   export BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=${BUNDLE_WITHOUT:-development:test} BUNDLE_RETRY=2
   # Each job may compile a native extension, and nproc reflects the memory limit.
@@ -107,8 +110,7 @@ install_gems() {
   if [ -f Gemfile.lock ]; then
     export BUNDLE_DEPLOYMENT=1
     # A lock file written on a Mac, on Windows or on another architecture does not list this machine.
-    grep -qE "^  (${arch_name[rubygems]}|ruby)" Gemfile.lock ||
-      BUNDLE_DEPLOYMENT='' BUNDLE_FROZEN='' bundle lock --add-platform "${arch_name[rubygems]}"
+    lock_has_platform || BUNDLE_DEPLOYMENT='' BUNDLE_FROZEN='' bundle lock --add-platform "${arch_name[rubygems]}"
   fi
   if [ -d "$cache/bundle" ] && [ ! -d vendor/bundle ]; then
     mkdir -p vendor
@@ -123,14 +125,43 @@ install_gems() {
   [ ! -d vendor/bundle ] || cp -a vendor/bundle "$cache/bundle"
 }
 
+# Rails loads the adapter of the URL's scheme even if it never connects, so the app must have that gem.
+placeholder_database_url() {
+  local gem
+  for gem in pg mysql2 trilogy sqlite3; do
+    grep -qs "^    $gem (" Gemfile.lock || continue
+    case $gem in
+      pg) break ;;
+      sqlite3) echo sqlite3::memory: ;;
+      *) echo "$gem://none@127.0.0.1/none" ;;
+    esac
+    return
+  done
+  echo postgres://none@127.0.0.1/none
+}
+
 precompile_assets() {
   [ -f config/application.rb ] && [ -f Rakefile ] || return 0
   [ -d app/assets ] || [ -d app/javascript ] || return 0
   step 'Precompiling assets'
   RAILS_ENV=${RAILS_ENV:-production} SECRET_KEY_BASE=${SECRET_KEY_BASE:-only-for-the-build} SECRET_KEY_BASE_DUMMY=1 \
-    DATABASE_URL=${DATABASE_URL:-postgres://none@127.0.0.1/none} bundle exec rake assets:precompile ||
+    DATABASE_URL=${DATABASE_URL:-$(placeholder_database_url)} bundle exec rake assets:precompile ||
     fail 'rake assets:precompile failed (see above)'
   rm -rf tmp/cache
+}
+
+# The Dockerfile that Rails generates prepares the database when it starts, but the buildpack's default command does not.
+check_migrations() {
+  [ -f config/application.rb ] || return 0
+  compgen -G 'db/migrate/*.rb' >/dev/null || compgen -G 'db/*schema.rb' >/dev/null || return 0
+  ! grep -qsE '^release *:|"release"|db:(prepare|migrate)|docker-entrypoint' Procfile app.json || return 0
+  echo 'No command creates or migrates the tables. To do that at each push, add this line to a file named Procfile:'
+  if [ "$(placeholder_database_url)" = sqlite3::memory: ]; then
+    # The release command has neither the web job's files nor its volumes.
+    echo '  web: bundle exec rails db:prepare && bundle exec rails server -b 0.0.0.0 -p $PORT'
+  else
+    echo '  release: bundle exec rails db:prepare'
+  fi
 }
 
 write_profile() {
@@ -141,4 +172,8 @@ export BUNDLE_WITHOUT="\${BUNDLE_WITHOUT:-development:test}" BUNDLE_APP_CONFIG=/
 export RACK_ENV="\${RACK_ENV:-production}" RAILS_ENV="\${RAILS_ENV:-production}"
 export RAILS_SERVE_STATIC_FILES="\${RAILS_SERVE_STATIC_FILES:-enabled}" RAILS_LOG_TO_STDOUT="\${RAILS_LOG_TO_STDOUT:-enabled}"
 PROFILE
+  # Thruster listens on port 80 by default, and passes 3000 to the server as its PORT.
+  if [[ $(web_command .) = *thrust* ]]; then
+    echo '[ "${PORT:-3000}" = 3000 ] || export HTTP_PORT="${HTTP_PORT:-$PORT}"' >>.profile.d/ruby.sh
+  fi
 }

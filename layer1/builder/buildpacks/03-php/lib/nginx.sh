@@ -5,7 +5,9 @@
 ln -s /etc/nginx/{mime.types,fastcgi.conf} "$work/"
 : >"$work/heroku.types"
 {
-  grep -vwE 'HTTPS|SERVER_NAME' /etc/nginx/fastcgi_params
+  # Debian's HTTP_HOST lacks the port, which frameworks need for their URLs.
+  grep -vwE 'HTTPS|SERVER_NAME' /etc/nginx/fastcgi_params |
+    if [ -z "$site" ]; then sed -E 's/(HTTP_HOST +\$host);/\1$requested_port;/'; else cat; fi
   echo 'fastcgi_param SERVER_NAME $host;'
   [ -n "$site" ] || echo 'fastcgi_param HTTPS $forwarded_https if_not_empty;'
 } >"$work/fastcgi_params"
@@ -50,6 +52,7 @@ http {
   port_in_redirect off;
   absolute_redirect off;
   map \$http_x_forwarded_proto \$forwarded_https { default ''; https on; }
+  map \$http_host \$requested_port { default ''; ~(?<port_suffix>:[0-9]+)\$ \$port_suffix; }
   upstream heroku-fcgi { server unix:$socket; }
   server {
     listen 0.0.0.0:$PORT;

@@ -11,11 +11,25 @@ php_packages=(cli fpm common opcache readline bcmath curl gd intl mbstring mysql
 
 requirements() { /usr/bin/php -n "$here/lib/requirements.php" "$@"; }
 
+# Usage: choose_minor STACK_VERSION. Among the versions that Composer's files allow, a version manager's is preferred.
+choose_minor() {
+  local declared minor preferred=()
+  declared=$(tool_version php) || exit
+  for minor in "$1" "${php_minors[@]}"; do
+    [[ $minor != "$declared".* && $declared. != "$minor".* ]] || preferred+=("$minor")
+  done
+  minor=$(requirements version "${preferred[@]}" "$1" "${php_minors[@]}") || exit
+  if [[ -n $declared && -n $minor && " ${preferred[*]} " != *" $minor "* ]]; then
+    warn "Ignoring php $declared in the version manager's file: it is not available, or composer.json or a locked package excludes it"
+  fi
+  echo "$minor"
+}
+
 choose_php() {
   local own requested
   own=$(/usr/bin/php -n -r 'echo PHP_MAJOR_VERSION, ".", PHP_MINOR_VERSION;')
   requested=$(jq -r '.require.php? // empty' composer.json 2>/dev/null || true)
-  minor=$(requirements version "$own" "${php_minors[@]}")
+  minor=$(choose_minor "$own")
   [ -n "$minor" ] || fail "PHP $requested is not available: this buildpack installs 7.4 and later. Change require.php in composer.json."
   # An empty entry stands for the stack's configuration.
   php_path='' php_ini_path='' php_libraries='' php_origin=stack
