@@ -1,0 +1,6 @@
+generate() { run_guide_section NestJS; }
+
+check() {
+  expect_text / 'Hello World!'
+  expect_guide_web_command NestJS
+}

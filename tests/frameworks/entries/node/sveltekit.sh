@@ -1,0 +1,11 @@
+# The default adapter, adapter-auto, calls the package manager during the build.
+generate() {
+  npx sv@latest create my-app --template demo --types ts --no-add-ons --no-install
+  cd my-app
+  pnpm install
+}
+
+check() {
+  expect_page / 'SvelteKit'
+  expect_form '/sverdle?/restart' '' Sverdle
+}
