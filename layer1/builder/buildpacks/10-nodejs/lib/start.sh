@@ -13,7 +13,7 @@ start_command() {
   if [ -z "$command" ]; then
     has_procfile . || explain_missing_server
   elif has_script start && ! has_procfile . && [ "$command" != "$(script_runner) start" ]; then
-    echo "Not using the start script ($(script start)), because it does not run what the build has created" >&2
+    echo "Ignoring the start script ($(script start)) in favor of what the build has created" >&2
   fi
   echo "$command"
 }
