@@ -10,6 +10,7 @@ use slug::{Procfile, RuntimeRequest, SlugInfo};
 use crate::agent;
 use crate::architecture;
 use crate::buildpack::check_status;
+use crate::built_files::{self, FileNames};
 use crate::cache;
 use crate::config::{Config, User};
 use crate::context::{Build, BuildStage, blocking};
@@ -78,11 +79,12 @@ async fn steps(
     let base = cache::restore(&build).await;
     let known = runtime::restore(&build).await;
     ignore(&build)?;
+    let sources = built_files::file_names(&layout.app);
     let compiled = select::compile(&build).await;
     // Nothing is fetched over ssh from here on.
     drop(agent);
     kill_build_code(&build).await?;
-    let info = match compiled.and_then(|compiled| process_types(&build, &compiled)) {
+    let info = match compiled.and_then(|compiled| process_types(&build, &compiled, &sources)) {
         Ok(info) => info,
         Err(error) => {
             save_failed_build(&build, known, base).await;
@@ -140,12 +142,16 @@ async fn kill_build_code(build: &Build<'_>) -> Result<(), BuildError> {
 fn ignore(build: &Build<'_>) -> Result<(), BuildError> {
     let Some(text) = build.layout.app_text(".slugignore")? else { return Ok(()) };
     let removing = BuildError::io("cannot apply .slugignore");
-    let count = slugignore::apply(&build.layout.app.join("."), &text).map_err(removing)?;
+    let count = slugignore::apply(&build.layout.app, &text).map_err(removing)?;
     build.output.title(&format!("Deleting {count} files matching .slugignore patterns."));
     Ok(())
 }
 
-fn process_types(build: &Build<'_>, compiled: &Compiled) -> Result<SlugInfo, BuildError> {
+fn process_types(
+    build: &Build<'_>,
+    compiled: &Compiled,
+    sources: &FileNames,
+) -> Result<SlugInfo, BuildError> {
     build.output.title("Discovering process types");
     let procfile = build.layout.app_text("Procfile")?.map(|text| Procfile::parse(&text));
     if let Some(procfile) = &procfile {
@@ -175,7 +181,8 @@ fn process_types(build: &Build<'_>, compiled: &Compiled) -> Result<SlugInfo, Bui
              the line `web: COMMAND` to a file named Procfile.",
         );
     }
-    static_site::check(build, &info)?;
+    let roots = static_site::check(build, &info)?;
+    built_files::record(build.layout, &roots, sources)?;
     Ok(info)
 }
 
@@ -241,7 +248,7 @@ async fn warn_missing_libraries(
             missing.append(&mut libraries::missing(&directory, &known));
         }
         known.extend(all.iter().flat_map(|directory| libraries::in_directory(directory)));
-        missing.append(&mut libraries::missing(&layout.app.join("."), &known));
+        missing.append(&mut libraries::missing(&layout.app, &known));
         Ok(missing)
     });
     for (library, path) in missing.await?.iter().take(MAX_MISSING) {
@@ -260,7 +267,7 @@ async fn warn_amd64_executable(build: &Build<'_>) -> Result<(), BuildError> {
     if cluster == Architecture::Amd64 {
         return Ok(());
     }
-    let app = build.layout.app.join(".");
+    let app = build.layout.app.clone();
     let found = blocking(move || Ok(architecture::find_amd64_executable(&app))).await?;
     if let Some(path) = found {
         build.output.warning(&format!(
@@ -323,6 +330,9 @@ async fn publish(
     let config = build.config;
     let StoredLayers { slug, tools } = stored;
     let image = Image::new(&config.slug, &config.blobstore_url, slug, info, &tools);
-    let image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
+    let mut image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
+    if let Some(defaults) = config.build_env.get(slug::DEFAULTS_VARIABLE) {
+        image.artifact.meta.insert(slug::META_DEFAULTS.to_owned(), defaults.clone());
+    }
     build.store.publish(image).await.map_err(|error| BuildError::Store(Box::new(error)))
 }

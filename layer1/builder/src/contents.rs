@@ -7,7 +7,7 @@ use std::{fmt, fs};
 use controller_api::PROJECT_PATH;
 
 /// Files that mark a directory as an app.
-const APP_MARKERS: [&str; 16] = [
+const APP_MARKERS: [&str; 21] = [
     "Dockerfile",
     "package.json",
     "requirements.txt",
@@ -22,9 +22,16 @@ const APP_MARKERS: [&str; 16] = [
     "build.gradle",
     "build.gradle.kts",
     "Cargo.toml",
+    "deno.json",
+    "deno.jsonc",
+    "hugo.toml",
+    "hugo.yaml",
+    "mix.exs",
     "Procfile",
     "index.html",
 ];
+/// The same for .NET, whose project files are named after the project.
+const PROJECT_EXTENSIONS: [&str; 4] = [".csproj", ".fsproj", ".sln", ".slnx"];
 /// Directories with other people's code.
 const SKIPPED: [&str; 3] = ["node_modules", "vendor", "venv"];
 /// How deep and in how many directories apps are searched.
@@ -40,7 +47,7 @@ pub struct Contents {
     base: String,
     names: Vec<String>,
     /// Each directory with its marker, the shallowest first.
-    apps: Vec<(String, &'static str)>,
+    apps: Vec<(String, String)>,
     pub(crate) compose_file: Option<&'static str>,
 }
 
@@ -58,9 +65,9 @@ impl Contents {
                     continue;
                 }
                 let path = format!("{parent}{name}");
-                match APP_MARKERS.iter().find(|marker| root.join(&path).join(marker).is_file()) {
-                    Some(marker) if base.is_empty() => apps.push((path, *marker)),
-                    Some(marker) => apps.push((format!("{base}/{path}"), *marker)),
+                match find_marker(&root.join(&path)) {
+                    Some(marker) if base.is_empty() => apps.push((path, marker)),
+                    Some(marker) => apps.push((format!("{base}/{path}"), marker)),
                     None if depth < MAX_DEPTH => queue.push_back((format!("{path}/"), depth + 1)),
                     None => {}
                 }
@@ -104,6 +111,13 @@ impl fmt::Display for Contents {
             Vec::from_iter(apps).join(", ")
         )
     }
+}
+
+fn find_marker(directory: &Path) -> Option<String> {
+    let is_project = |name: &String| PROJECT_EXTENSIONS.iter().any(|end| name.ends_with(end));
+    let marker = APP_MARKERS.into_iter().find(|marker| directory.join(marker).is_file());
+    let project = || entries(directory).into_iter().map(|(name, _)| name).find(is_project);
+    marker.map(str::to_owned).or_else(project)
 }
 
 /// The sorted names, and whether each is a directory. A link is not.

@@ -7,6 +7,7 @@ mod agent;
 mod architecture;
 mod build;
 mod buildpack;
+mod built_files;
 mod cache;
 mod config;
 mod contents;

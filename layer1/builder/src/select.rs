@@ -16,7 +16,7 @@ use crate::source;
 /// The app's list of buildpacks, one per line.
 const LIST: &str = ".buildpacks";
 const MAX_LISTED: usize = 20;
-/// Installs Debian packages for whatever buildpack builds the app.
+/// Installs Debian packages and system libraries for whatever buildpack builds the app.
 const APT: &str = "apt";
 
 /// The result of the buildpacks.
@@ -61,7 +61,7 @@ fn as_built_in(build: &Build<'_>, url: &str) -> String {
     name.map_or_else(|| url.to_owned(), |name| format!("heroku/{name}"))
 }
 
-/// Runs the apt buildpack if the app has an Aptfile. Returns its export files.
+/// Runs the apt buildpack if the app has an Aptfile or needs system libraries. Returns its export files.
 async fn run_apt(build: &Build<'_>) -> Result<Vec<PathBuf>, BuildError> {
     let Some(buildpack) = find_built_in(build, APT)? else { return Ok(Vec::new()) };
     if buildpack.detect(build).await?.is_err() {

@@ -1,7 +1,7 @@
 //! Refuses a slug whose file server would publish the sources of a project that is built. Every buildpack's default
 //! command and every Procfile passes this check.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use slug::{DocumentRoot, SlugInfo};
 
@@ -80,12 +80,15 @@ const PACKAGE_MEMBERS: [&str; 6] = [
 
 const SELECT_OUTPUT: &str = "set the output directory as \"root\" in static.json or Staticfile, or with \
     `web: /runner/static DIRECTORY` in the Procfile";
-const GENERATE: &str = "If no build script runs the generator, commit its output or use a Dockerfile. If the file \
-    is unused, list it in .slugignore";
+const GENERATE: &str = "Hugo runs if no Procfile or buildpack setting overrides it, and a Node.js or Python generator \
+    if it is among the app's dependencies. For other generators, commit the output or use a Dockerfile. If the file is \
+    unused, list it in .slugignore";
 const IN_PLACE: &str = "To publish all files of a site that is built in place, set it to \".\"";
 
-pub(crate) fn check(build: &Build<'_>, info: &SlugInfo) -> Result<(), BuildError> {
+/// Returns the published directories, relative to the app.
+pub(crate) fn check(build: &Build<'_>, info: &SlugInfo) -> Result<Vec<PathBuf>, BuildError> {
     let layout = build.layout;
+    let mut directories = Vec::new();
     for name in info.static_types() {
         // The jobs of a workspace member start in its directory.
         let project = layout.app_text(".flynn/project")?.unwrap_or_default();
@@ -95,6 +98,7 @@ pub(crate) fn check(build: &Build<'_>, info: &SlugInfo) -> Result<(), BuildError
         let command = info.command(name).unwrap_or_default();
         let root = DocumentRoot::new(command, static_json.as_deref(), staticfile.as_deref());
         let directory = project.join(&root.path);
+        directories.push(directory.clone());
         let refuse = |file: &str, advice: &str| BuildError::SourceServed {
             process: name.to_owned(),
             file: Path::new(&root.path).join(file),
@@ -112,7 +116,7 @@ pub(crate) fn check(build: &Build<'_>, info: &SlugInfo) -> Result<(), BuildError
             Path::new(&root.path).join(file).display()
         ));
     }
-    Ok(())
+    Ok(directories)
 }
 
 fn read(layout: &Layout, path: &Path) -> Result<Option<String>, BuildError> {

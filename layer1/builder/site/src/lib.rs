@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod compression;
+mod hashed;
 mod media;
 mod pattern;
 mod range;

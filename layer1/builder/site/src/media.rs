@@ -21,6 +21,11 @@ pub(crate) fn content_type(path: &Path) -> String {
     format!("{kind}{charset}")
 }
 
+/// Whether the extension is that of a known type other than HTML.
+pub(crate) fn is_asset(path: &Path) -> bool {
+    mime_guess::from_path(path).first_raw().is_some_and(|kind| kind != "text/html")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

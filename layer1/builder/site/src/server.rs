@@ -11,7 +11,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::header::{
-    ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
+    ACCEPT, ACCEPT_RANGES, ALLOW, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_RANGE,
     CONTENT_TYPE, ETAG, IF_NONE_MATCH, IF_RANGE, LOCATION, RANGE, VARY,
 };
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
@@ -24,7 +24,7 @@ use tokio_util::io::ReaderStream;
 use crate::compression::{self, Compressed};
 use crate::range::{self, Part};
 use crate::settings::Settings;
-use crate::{media, pattern};
+use crate::{hashed, media, pattern};
 
 /// The longest path that is looked up.
 const MAX_PATH: usize = 4096;
@@ -32,6 +32,8 @@ const MAX_PATH: usize = 4096;
 const CONFIG_FILES: [&str; 3] = ["Procfile", "Staticfile", "static.json"];
 /// The one hidden directory that is served, at the top.
 const WELL_KNOWN: &str = ".well-known";
+/// The `Cache-Control` of a file whose name changes with its content.
+const IMMUTABLE: HeaderValue = HeaderValue::from_static("public, max-age=31536000, immutable");
 
 /// An error while starting the server.
 #[derive(Debug, thiserror::Error)]
@@ -86,11 +88,18 @@ async fn handle(
     let request = FileRequest { headers: &headers, with_body: method == Method::GET };
     let mut response = match site.look_up(uri.path()) {
         Found::File(path) => site.send(&path, StatusCode::OK, &request).await,
+        Found::Hashed(path) => immutable(site.send(&path, StatusCode::OK, &request).await),
+        Found::Navigation(page) => {
+            let mut response = if accepts_html(&headers) {
+                site.send(&page, StatusCode::OK, &request).await
+            } else {
+                site.not_found(&request).await
+            };
+            response.headers_mut().append(VARY, HeaderValue::from_static("accept"));
+            response
+        }
         Found::Directory => moved(&uri),
-        Found::Missing => match site.page(site.settings.error_page.as_deref()) {
-            Some(page) => site.send(&page, StatusCode::NOT_FOUND, &request).await,
-            None => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
-        },
+        Found::Missing => site.not_found(&request).await,
     };
     site.add_headers(uri.path(), response.headers_mut());
     response
@@ -106,6 +115,10 @@ struct FileRequest<'a> {
 #[derive(Debug, PartialEq, Eq)]
 enum Found {
     File(PathBuf),
+    /// A file whose name changes with its content.
+    Hashed(PathBuf),
+    /// The fallback page for a path like `/packages/chart.js`, which is a route only if a browser navigates to it.
+    Navigation(PathBuf),
     /// A directory with an index, requested without the trailing slash that its relative links need.
     Directory,
     Missing,
@@ -148,25 +161,43 @@ impl Site {
         let is_directory = path.ends_with('/');
         if let Some(found) = self.inside(&relative) {
             if found.is_file() && !is_directory {
-                return Found::File(found);
+                let name = relative.file_name().unwrap_or_default().to_string_lossy();
+                let is_built = self.settings.built_files.contains(name.as_ref());
+                let is_hashed = hashed::is_hashed(&relative, is_built);
+                return if is_hashed { Found::Hashed(found) } else { Found::File(found) };
             }
             let index = relative.join("index.html");
             if let Some(index) = self.page(Some(&index)) {
                 return if is_directory { Found::File(index) } else { Found::Directory };
             }
         }
-        let clean = self.settings.clean_urls && !is_directory;
-        let page = clean.then(|| PathBuf::from(format!("{}.html", relative.display())));
-        let page = self.page(page.as_deref());
-        let route = || {
-            let mut routes = self.settings.routes.iter();
-            self.page(
-                routes.find(|(pattern, _)| pattern::matches(pattern, path))?.1.as_path().into(),
-            )
+        let html = (!is_directory).then(|| PathBuf::from(format!("{}.html", relative.display())));
+        let page = match self.settings.clean_urls {
+            Some(true) => self.page(html.as_deref()).or_else(|| self.route(path)),
+            Some(false) => self.route(path),
+            None => self.route(path).or_else(|| self.page(html.as_deref())),
         };
-        page.or_else(route)
-            .or_else(|| self.page(self.settings.fallback.as_deref()))
-            .map_or(Found::Missing, Found::File)
+        if let Some(page) = page {
+            return Found::File(page);
+        }
+        match self.page(self.settings.fallback.as_deref()) {
+            Some(page) if is_directory || !media::is_asset(&relative) => Found::File(page),
+            Some(page) if !hashed::is_hashed(&relative, true) => Found::Navigation(page),
+            _ => Found::Missing,
+        }
+    }
+
+    fn route(&self, path: &str) -> Option<PathBuf> {
+        let mut routes = self.settings.routes.iter();
+        let (_, file) = routes.find(|(pattern, _)| pattern::matches(pattern, path))?;
+        self.page(Some(file))
+    }
+
+    async fn not_found(&self, request: &FileRequest<'_>) -> Response {
+        match self.page(self.settings.error_page.as_deref()) {
+            Some(page) => self.send(&page, StatusCode::NOT_FOUND, request).await,
+            None => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
+        }
     }
 
     fn page(&self, relative: Option<&Path>) -> Option<PathBuf> {
@@ -245,6 +276,19 @@ impl Site {
         let form = if compressed { "-gzip" } else { "" };
         format!("\"{}-{:x}-{modified:x}{form}\"", self.release, metadata.len())
     }
+}
+
+fn immutable(mut response: Response) -> Response {
+    if response.status().is_success() || response.status() == StatusCode::NOT_MODIFIED {
+        response.headers_mut().insert(CACHE_CONTROL, IMMUTABLE);
+    }
+    response
+}
+
+/// Browsers name HTML when they navigate, but not when they load a script, style or image.
+fn accepts_html(request: &HeaderMap) -> bool {
+    let mut values = request.get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    values.any(|value| value.contains("text/html"))
 }
 
 fn whole(
@@ -370,7 +414,6 @@ mod tests {
         files(dir.path());
         let settings = Settings {
             root: dir.path().to_owned(),
-            clean_urls: true,
             error_page: Some("404.html".into()),
             ..Settings::default()
         };
@@ -490,18 +533,90 @@ mod tests {
         }
     }
 
-    #[test]
-    fn the_fallback_serves_unknown_paths() {
+    /// Serves files that contain their own name. Each case is a path, an `Accept` header and the expected response.
+    async fn check_responses(settings: &[(&str, &str)], cases: &[(&str, &str, &str)]) {
         let dir = tempfile::tempdir().unwrap();
-        files(dir.path());
-        let root = dir.path().canonicalize().unwrap();
+        let names = [
+            "index.html",
+            "about.html",
+            "about/team.html",
+            "assets/index-D8b4DHJx.js",
+            "assets/copied-D8b4DHJx.js",
+        ];
+        for (name, text) in names.map(|name| (name, name)).iter().chain(settings) {
+            let file = dir.path().join(name);
+            fs::create_dir_all(file.parent().unwrap()).unwrap();
+            fs::write(file, text).unwrap();
+        }
+        fs::write(dir.path().join(".built-files"), "index.html\nindex-D8b4DHJx.js").unwrap();
         let fallback = Some("index.html".into());
-        let settings = Settings { root: root.clone(), fallback, ..Settings::default() };
-        let compressed = Compressed::default();
-        let site = Site { settings, root: root.clone(), release: String::new(), compressed };
-        assert_eq!(site.look_up("/any/where"), Found::File(root.join("index.html")));
-        assert_eq!(site.look_up("/about.html"), Found::File(root.join("about.html")));
-        assert_eq!(site.look_up("/.env"), Found::Missing);
+        let settings = Settings { fallback, ..Settings::load(dir.path()).unwrap() };
+        let tasks = Tasks::root("test");
+        let running = start(settings, ([127, 0, 0, 1], 0).into(), "r1", &tasks).await.unwrap();
+        let client = Client::new(&format!("http://{}", running.addr())).unwrap();
+        for (path, accept, want) in cases {
+            let request = Request::get(path).header(ACCEPT, accept).unwrap();
+            let response = client.send_raw(request).await.unwrap();
+            let status = response.status().as_u16();
+            let caching = response.headers().get(CACHE_CONTROL);
+            let caching = caching.map_or("-", |value| value.to_str().unwrap()).to_owned();
+            let body = response.bytes().await.unwrap();
+            let body = String::from_utf8_lossy(&body);
+            assert_eq!(format!("{status} {} {caching}", body.trim()), *want, "{path} {accept}");
+        }
+        running.stop(Duration::from_secs(30)).await;
+    }
+
+    const INDEX: &str = "200 index.html no-cache";
+    const ABOUT: &str = "200 about.html no-cache";
+    const MISSING: &str = "404 404 page not found -";
+
+    #[tokio::test]
+    async fn the_fallback_serves_routes_but_not_assets() {
+        let cases = [
+            ("/any/where", "*/*", INDEX),
+            ("/users/jane.doe", "*/*", INDEX),
+            ("/packages/chart.js", "text/html,*/*;q=0.8", INDEX),
+            ("/assets/OLD.js", "*/*", MISSING),
+            ("/favicon.ico", "image/*,*/*;q=0.8", MISSING),
+            ("/assets/index-Ck2PqL0a.js", "text/html", MISSING),
+            ("/.env", "text/html", MISSING),
+            ("/about", "*/*", ABOUT),
+        ];
+        check_responses(&[], &cases).await;
+    }
+
+    #[tokio::test]
+    async fn only_hashed_files_are_immutable() {
+        let hashed = "200 assets/index-D8b4DHJx.js public, max-age=31536000, immutable";
+        let cases = [
+            ("/assets/index-D8b4DHJx.js", "*/*", hashed),
+            ("/assets/copied-D8b4DHJx.js", "*/*", "200 assets/copied-D8b4DHJx.js no-cache"),
+        ];
+        check_responses(&[], &cases).await;
+    }
+
+    #[tokio::test]
+    async fn explicit_settings_take_precedence() {
+        let json = r#"{"root": ".", "routes": {"/**": "index.html"},
+            "headers": {"/assets/index-D*": {"Cache-Control": "no-store"}}}"#;
+        let cases = [
+            ("/about", "*/*", INDEX),
+            ("/_app/immutable/a.Ck2PqL0a.js", "*/*", INDEX),
+            ("/assets/index-D8b4DHJx.js", "*/*", "200 assets/index-D8b4DHJx.js no-store"),
+        ];
+        check_responses(&[("static.json", json)], &cases).await;
+        for (file, text, want) in [
+            (
+                "static.json",
+                r#"{"root": ".", "clean_urls": true, "routes": {"/**": "index.html"}}"#,
+                ABOUT,
+            ),
+            ("static.json", r#"{"root": ".", "clean_urls": false}"#, INDEX),
+            ("Staticfile", "pushstate: enabled", INDEX),
+        ] {
+            check_responses(&[(file, text)], &[("/about", "*/*", want)]).await;
+        }
     }
 
     proptest! {

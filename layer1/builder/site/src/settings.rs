@@ -1,6 +1,6 @@
 //! A site's settings, from Heroku's `static.json` or Cloud Foundry's `Staticfile`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -9,15 +9,18 @@ use axum::http::{HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde_norway::Value;
 
+/// The builder's list of the published file names that the source did not have.
+const BUILT_FILES: &str = ".built-files";
+
 /// The settings of a static site.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub root: PathBuf,
-    /// Whether `/about` finds `about.html`.
-    pub clean_urls: bool,
+    /// Whether `/about` finds `about.html`. By default it does, unless one of `routes` applies.
+    pub clean_urls: Option<bool>,
     /// The body of 404 responses, relative to the root.
     pub error_page: Option<PathBuf>,
-    /// The file to serve for paths that match no file, relative to the root.
+    /// The file to serve for pages that match no file, relative to the root.
     pub fallback: Option<PathBuf>,
     /// Whether a settings file names the root.
     pub has_root: bool,
@@ -31,6 +34,8 @@ pub struct Settings {
     pub(crate) https_only: bool,
     /// Requests for other hosts are redirected to this one.
     pub(crate) canonical_host: Option<String>,
+    /// The names of the files that the build created.
+    pub(crate) built_files: BTreeSet<String>,
 }
 
 /// An invalid or unreadable settings file.
@@ -56,7 +61,7 @@ pub enum SettingsError {
 #[serde(default)]
 struct StaticJson {
     root: Option<String>,
-    clean_urls: bool,
+    clean_urls: Option<bool>,
     error_page: Option<String>,
     routes: BTreeMap<String, String>,
     redirects: BTreeMap<String, Redirect>,
@@ -77,6 +82,10 @@ impl Settings {
     /// # Errors
     /// If a settings file is invalid or names a path outside the app.
     pub fn load(app: &Path) -> Result<Self, SettingsError> {
+        Ok(Self { built_files: read_built_files(app)?, ..Self::from_settings_file(app)? })
+    }
+
+    fn from_settings_file(app: &Path) -> Result<Self, SettingsError> {
         if let Some(text) = read(app, "static.json")? {
             return Self::from_static_json(app, serde_json::from_str(&text)?);
         }
@@ -88,6 +97,7 @@ impl Settings {
         let is_set = |name: &str| found.get(name).is_some_and(is_on);
         Ok(Self {
             root: app.join(inside(root.unwrap_or_default())?),
+            clean_urls: is_set("pushstate").then_some(false),
             error_page: Some(PathBuf::from("404.html")),
             fallback: is_set("pushstate").then(|| PathBuf::from("index.html")),
             https_only: is_set("force_https"),
@@ -126,8 +136,16 @@ impl Settings {
             headers,
             https_only: found.https_only,
             canonical_host: found.canonical_host,
+            ..Self::default()
         })
     }
+}
+
+/// The list is in the slug's root, which is above the directory of a workspace member.
+fn read_built_files(app: &Path) -> Result<BTreeSet<String>, SettingsError> {
+    let app = app.canonicalize().map_err(|error| SettingsError::Read(BUILT_FILES, error))?;
+    let list = app.ancestors().find_map(|directory| read(directory, BUILT_FILES).transpose());
+    Ok(list.transpose()?.unwrap_or_default().lines().map(str::to_owned).collect())
 }
 
 fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), SettingsError> {
@@ -189,7 +207,7 @@ mod tests {
             "headers": {"/": {"Cache-Control": "no-store"}}, "redirects": {"/old/": {"url": "/new"}}}"#;
         let heroku = load(&[("static.json", json)]).unwrap();
         assert_eq!(heroku.root, PathBuf::from("dist/"));
-        assert!(heroku.clean_urls && heroku.https_only && heroku.has_root);
+        assert!(heroku.clean_urls == Some(true) && heroku.https_only && heroku.has_root);
         assert_eq!(heroku.error_page, path("e.html"));
         assert_eq!(heroku.routes[0], ("/api/*".to_owned(), "api.html".into()));
         assert_eq!(heroku.redirects["/old"], ("/new".to_owned(), 301));

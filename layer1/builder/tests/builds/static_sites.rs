@@ -54,3 +54,13 @@ async fn output_directories_and_plain_sites_are_served() {
     }
     fixture.stop().await;
 }
+
+#[tokio::test]
+async fn the_slug_lists_the_published_files_that_the_build_created() {
+    let mut fixture = Fixture::new().await;
+    let compile = r#"cd "$1" && cp -r public dist && touch dist/index-D8b4DHJx.js build.log"#;
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
+    fixture.build(&[SERVE_DIST, ("public/copied-D8b4DHJx.js", "")]).await.ok();
+    assert_eq!(fixture.newest_slug()["app/.built-files"], "index-D8b4DHJx.js");
+    fixture.stop().await;
+}
