@@ -11,8 +11,10 @@ case $(uname -m) in
       [bun]=linux-x64
       [conda]=linux-64
       [debian]=amd64
+      [deno]=linux-x64-glibc
       [gnu]=x86_64
       [go]=linux-amd64
+      [hugo]='linux-amd64|Linux-64bit'
       [multiarch]=x86_64-linux-gnu
       [node]=linux-x64
       [openssl]=linux-x86_64
@@ -26,8 +28,10 @@ case $(uname -m) in
       [bun]=linux-aarch64
       [conda]=linux-aarch64
       [debian]=arm64
+      [deno]=linux-arm64-glibc
       [gnu]=aarch64
       [go]=linux-arm64
+      [hugo]='linux-arm64|Linux-ARM64'
       [multiarch]=aarch64-linux-gnu
       [node]=linux-arm64
       [openssl]=linux-aarch64
