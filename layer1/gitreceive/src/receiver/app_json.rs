@@ -125,7 +125,7 @@ pub(super) fn printable(text: &str) -> String {
 }
 
 /// 64 hexadecimal digits, as Heroku makes them.
-fn secret() -> String {
+pub(super) fn secret() -> String {
     format!("{}{}", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple())
 }
 

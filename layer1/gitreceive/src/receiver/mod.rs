@@ -11,11 +11,13 @@ mod build;
 mod compose;
 mod cron;
 mod declarations;
+mod defaults;
 mod deploy;
 mod failure;
 pub(crate) mod fetch_job;
 mod fetching;
 mod follow;
+mod frameworks;
 mod image_files;
 mod method;
 mod phase;
@@ -337,13 +339,14 @@ async fn prepare<'a>(
     let had_storage =
         app_json.postdeploy.is_some() && phase::may_have_storage(&controller, &target).await;
     let addons = addons::create(access, &app_json.addons, &target, &mut order, terminal).await?;
-    let lines = app_json::apply(&app_json, &mut order, release, &target.app.name);
+    let mut lines = app_json::apply(&app_json, &mut order, release, &target.app.name);
     let mut env = order.env_on(release);
     if app_json.stack.as_deref() == Some("container") {
         env.entry("BUILD_WITH".to_owned()).or_insert_with(|| "dockerfile".to_owned());
     }
     let (method, note) = method::choose(&env, source, is_buildpack_app, is_possible)?;
     let image_files = image_files::read(source, &env, &method)?;
+    lines.extend(frameworks::apply(source, &method, &app_json, &target, &mut order));
     for warning in stack.warnings() {
         terminal.print_line(warning).await;
     }
