@@ -5,10 +5,11 @@ Lock files add the indirect ones. A file that cannot be parsed adds nothing: the
 
 import json
 import re
-import tomllib
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
+
+import tomllib
 
 # The version or range of each package, if it is known.
 Packages = dict[str, str]

@@ -47,18 +47,14 @@ libraries_debian_find() {
 }
 
 libraries_debian_install() {
-  local all modules libraries=$1/usr/lib/${arch_name[multiarch]}
+  local all
   debian_open "$stack_suite"
   all=$(missing_packages)
   # shellcheck disable=SC2086 # This is a list of packages.
   debian_unpack "$1" $all
-  rm -rf "$1"/usr/share/{doc,man,info,lintian,locale,icons} "$libraries/gbm"
+  rm -rf "$1"/usr/share/{doc,man,info,lintian,locale,icons} "$1/usr/lib/${arch_name[multiarch]}/gbm"
   find "$1" -name '*.a' -delete
   find "$1" -name '*.pc' -type f -exec sed -i -E "s,^([a-z_]+) *= */usr\b,\1=$place/usr," {} +
-  # libvips looks for its modules, such as the one for HEIC, in $VIPSHOME/lib.
-  for modules in "$libraries"/vips-modules-*; do
-    [ ! -d "$modules" ] || ln -sr "$modules" "$1/usr/lib/"
-  done
 }
 
 # The layer's directories come last, so that the app's own libraries take precedence.
@@ -68,7 +64,8 @@ library_variables() {
   local libraries=$place/usr/lib/${arch_name[multiarch]}
   append_to LD_LIBRARY_PATH "$(library_directories "$place" "$place")"
   [ ! -d "$libraries/girepository-1.0" ] || append_to GI_TYPELIB_PATH "$libraries/girepository-1.0"
-  [ ! -e "$libraries/libvips.so.42" ] || echo "export VIPSHOME=\"\${VIPSHOME:-$place/usr}\""
+  # libvips loads its modules, such as the one for HEIC, from the multiarch directory below this one.
+  [ ! -e "$libraries/libvips.so.42" ] || echo "export VIPSHOME=\"\${VIPSHOME:-$place/usr/lib}\""
 }
 
 compiler_variables() {

@@ -17,13 +17,8 @@ save_cache() {
   cp -a "$DENO_DIR" "$saved_cache"
 }
 
-# This includes what only tests import. The build task and cache_entry_points fail if they lack a package.
-install_dependencies() {
-  [[ $deno_version != 1.* ]] || return 0
-  deno install && return
-  [ ! -f package.json ] || fail 'cannot install the dependencies (see above)'
-  warn "Cannot install all dependencies (see above): continuing with those that the app's processes import"
-}
+# In version 1, this command installs a script instead.
+install_dependencies() { [[ $deno_version = 1.* ]] || deno install || fail 'cannot install the dependencies (see above)'; }
 
 run_build_task() {
   touch "$TMPDIR/deno-build-started"
