@@ -5,9 +5,10 @@ Prints the version and the file, separated by a tab, of the first file that has 
 
 import re
 import sys
-import tomllib
 from collections.abc import Mapping
 from pathlib import Path
+
+import tomllib
 
 
 def read_tools(path: Path) -> Mapping[str, object]:

@@ -271,15 +271,13 @@ test_the_environment_has_no_paths_of_the_build() {
   same "$(head -n 1 "$site/shop.pth")" "$app/src"
 }
 
-test_django_gets_a_production_server() {
-  put manage.py 'os.environ.setdefault(' '"DJANGO_SETTINGS_MODULE", "shop.settings.live")'
+test_flask_gets_a_production_server() {
+  put app.py 'from flask import Flask' 'app = Flask("a")'
   mkdir -p .venv/lib/python3.13/site-packages
-  contains "$(value 04-python 'uv() { echo "uv $*"; }; install_server')" 'uv pip install --no-config gunicorn'
-  contains "$(cat .venv/lib/*/site-packages/flynn_django.py)" '"shop.settings.live"'
+  choose='uv() { echo "uv $*"; }; find_app; install_server; default_command >"$cache/python-command"'
+  contains "$(value 04-python "$choose")" 'uv pip install --no-config gunicorn'
   contains "$(web 04-python)" 'gunicorn --bind 0.0.0.0:$PORT'
   contains "$(cat "$TMPDIR/stderr")" 'No Procfile, so the web process runs: gunicorn'
-  put Procfile 'web: python manage.py runserver'
-  contains "$(value 04-python install_server)" 'development server'
 }
 
 test_poetry_run_works_in_jobs() {

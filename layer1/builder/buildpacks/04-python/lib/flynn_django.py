@@ -1,9 +1,13 @@
-"""The WSGI application of a Django project that brings no server. Like `runserver --insecure`, it serves static files."""
+"""The WSGI application of a Django project without a Procfile. Like `runserver --insecure`, it serves static files."""
 
+import importlib
 import os
 import runpy
 
-if "@SETTINGS@":
+application = None
+if "@WSGI@":
+    application = importlib.import_module("@WSGI@").application
+elif "@SETTINGS@":
     os.environ.setdefault("DJANGO_SETTINGS_MODULE", "@SETTINGS@")
 elif "DJANGO_SETTINGS_MODULE" not in os.environ:
     # manage.py computes the name of the settings, so run it without its command.
@@ -16,9 +20,27 @@ import django
 from django.conf import settings
 from django.contrib.staticfiles.handlers import StaticFilesHandler
 from django.core.servers.basehttp import get_internal_wsgi_application
+from django.http import Http404
+from django.views import static
 
-django.setup()
-application = get_internal_wsgi_application()
+
+class Handler(StaticFilesHandler):
+    def serve(self, request):
+        try:
+            return super().serve(request)
+        except Http404:
+            # Files with hashed names exist only where collectstatic wrote them.
+            if not settings.STATIC_ROOT:
+                raise
+            return static.serve(request, self.file_path(request.path), settings.STATIC_ROOT)
+
+
+if application is None:
+    django.setup()
+    application = get_internal_wsgi_application()
+# The router forwards only requests for the app's own domains.
+if not settings.ALLOWED_HOSTS:
+    settings.ALLOWED_HOSTS = ["*"]
 if "django.contrib.staticfiles" in settings.INSTALLED_APPS and settings.STATIC_URL:
-    if not any("whitenoise" in name for name in settings.MIDDLEWARE):
-        application = StaticFilesHandler(application)
+    if not any("whitenoise" in name or "servestatic" in name for name in settings.MIDDLEWARE):
+        application = Handler(application)

@@ -34,7 +34,7 @@ uv_pypi_install() {
 
 # The Python version that the project requests, from the most specific source.
 requested_python() {
-  local directory requested=''
+  local directory requested='' declared=''
   directory=$(find_upwards test -f .python-version)
   if [ -n "$directory" ]; then
     requested=$(grep -vE '^[[:space:]]*(#|$)' "$directory/.python-version" | head -n 1)
@@ -44,6 +44,7 @@ requested_python() {
   elif [ -f Pipfile ]; then
     requested=$(sed -nE "s/^python_(full_)?version *= *[\"']([^\"']+)[\"'].*/\2/p" Pipfile | tail -n 1)
   fi
+  [ -n "$requested" ] || declared=$(tool_version python)
   if [ -z "$requested" ] && [ -f pyproject.toml ]; then
     requested=$(/usr/bin/python3 -I - <<'PYTHON'
 import sys, tomllib
@@ -55,6 +56,12 @@ poetry = project.get("tool", {}).get("poetry", {}).get("dependencies", {}).get("
 print(project.get("project", {}).get("requires-python") or (poetry if isinstance(poetry, str) else ""))
 PYTHON
     ) || exit
+  fi
+  # A version manager selects one of the versions that the project supports.
+  if [[ $declared =~ ^[0-9]+(\.[0-9]+){1,2}$ ]] && [ -n "$(first_python "$requested" "$declared")" ]; then
+    requested=$declared
+  elif [ -n "$declared" ]; then
+    warn "Ignoring python $declared of mise or asdf: expected a version of CPython${requested:+ that satisfies $requested}"
   fi
   sed -E 's/^[[:space:]]*(c?python-?)?//; s/[[:space:]]*$//' <<<"$requested"
 }

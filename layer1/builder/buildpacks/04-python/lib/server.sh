@@ -1,89 +1,77 @@
 # shellcheck shell=bash
-# The default web command of a Python app. Sourced by bin/compile and bin/release, in the app's directory.
+# The default web command of a Python app. Sourced by bin/compile, in the app's directory.
 
 # The router accepts headers of this size.
 gunicorn='gunicorn --bind 0.0.0.0:$PORT --limit-request-field_size 65536 --limit-request-line 0'
-asgi_frameworks='FastAPI|Starlette|Litestar|Quart'
 
 installed() { [ -x ".venv/bin/$1" ]; }
 
-# MODULE:NAME of the application object that a framework's class is assigned to.
-object() {
-  local file name
-  for file in main.py app.py server.py wsgi.py asgi.py app/main.py src/main.py app/__init__.py src/*/{main,app,web,__init__}.py; do
-    [ -f "$file" ] || continue
-    name=$(sed -nE "s/^([A-Za-z_][A-Za-z0-9_]*)[^=]*= *([a-z_]+\.)?($1)\(.*/\1/p" "$file" | head -n 1)
-    if [ -n "$name" ]; then
-      # A package in src/ is installed under its own name.
-      [[ $file != src/*/* || ! -f pyproject.toml ]] || file=${file#src/}
-      file=${file%.py}
-      file=${file%/__init__}
-      echo "${file//\//.}:$name"
-      return
-    fi
-  done
+# Usage: has_package NAME [VERSION_PREFIX]. Whether a distribution is installed.
+has_package() { [ -n "$(find .venv/lib/python*/site-packages -maxdepth 1 -iname "$1-${2:-[0-9]}*.dist-info" -print -quit)" ]; }
+
+# Usage: add_module NAME. Installs the module on standard input.
+add_module() { cat >"$(echo .venv/lib/python*/site-packages)/$1.py"; }
+
+# Fails the build, unless the app may work anyway: earlier versions accepted it, or another buildpack may start it.
+cannot_work() {
+  if has_old_defaults || [ "${FLYNN_SELECTED:-}" = true ]; then warn "$@"; else fail "$@"; fi
 }
 
-django_settings() { tr -d '\n' <manage.py | sed -nE "s/.*DJANGO_SETTINGS_MODULE['\"], *['\"]([A-Za-z0-9_.]+)['\"].*/\1/p"; }
-
-django_package() { django_settings | cut -d. -f1; }
-
-is_channels_app() { installed daphne && ! installed gunicorn && [ -f "$(django_package)/asgi.py" ]; }
+# Sets $kind, $target and $import_path as find_app.py describes them. The kind can also be django, whose target is
+# manage.py, or procfile.
+find_app() {
+  local found=''
+  if has_procfile .; then
+    found=procfile
+  elif [ -f manage.py ]; then
+    found=$'django\nmanage.py'
+  elif has_old_defaults; then
+    found=$(find_app_with_old_defaults)
+  fi
+  if [ -z "$found" ] && has_package django && [ -n "$(find_manage_py)" ]; then found=$'django\n'$(find_manage_py); fi
+  [ -n "$found" ] || found=$(/usr/bin/python3 -I "$here/lib/find_app.py")
+  # An app that had no web process must not get one that may exit at once.
+  if has_old_defaults && [[ $found = script* ]]; then found=none; fi
+  { read -r kind; read -r target; read -r import_path; } <<<"$found"$'\n\n'
+}
 
 # Installs a production server if the default command needs one and the app has none.
 install_server() {
   local server=
-  if has_procfile .; then
-    if [[ $(web_command .) =~ manage\.py\ runserver|flask\ (.*\ )?run ]]; then
-      warn 'The Procfile starts a development server: use gunicorn in production'
-    fi
-    return 0
-  fi
-  if [ -f manage.py ]; then
-    is_channels_app || server=gunicorn
-  elif [ -n "$(object "$asgi_frameworks")" ]; then
-    server=uvicorn
-  elif [ -n "$(object Flask)" ]; then
-    server=gunicorn
-  fi
+  case $kind in
+    procfile)
+      if [[ $(web_command .) =~ manage\.py\ runserver|flask\ (.*\ )?run ]]; then
+        warn 'The Procfile starts a development server: use gunicorn in production'
+      fi ;;
+    django) is_channels_app || server=gunicorn ;;
+    asgi) server=uvicorn ;;
+    wsgi | dash | aiohttp) server=gunicorn ;;
+  esac
   if [ -z "$server" ] || installed "$server"; then return 0; fi
   step "Installing $server, because the app has no production server"
   uv pip install --no-config "$server"
-  mkdir -p .flynn
-  touch .flynn/added-server
-  if [ -f manage.py ]; then
-    sed "s/@SETTINGS@/$(django_settings)/" "$here/lib/flynn_django.py" >"$(echo .venv/lib/python*/site-packages)/flynn_django.py"
-  fi
+  is_server_added=true
+  # Development servers use threads, so their replacement does too.
+  gunicorn+=' --threads 8'
 }
 
+# Prints the command, and installs the module that it loads, if it needs one.
 default_command() {
-  local file
-  # Development servers use threads, so their replacement does too.
-  [ ! -f .flynn/added-server ] || gunicorn+=' --threads 8'
-  if [ -f manage.py ]; then
-    if is_channels_app; then
-      echo "daphne --bind 0.0.0.0 --port \$PORT $(django_package).asgi:application"
-    elif [ -f .flynn/added-server ]; then
-      echo "$gunicorn flynn_django"
-    elif [ -n "$(django_package)" ]; then
-      echo "$gunicorn $(django_package).wsgi"
-    else
-      file=$(compgen -G '*/wsgi.py' | head -n 1)
-      [ -z "$file" ] || echo "$gunicorn ${file%/*}.wsgi"
-    fi
-  elif installed uvicorn && [ -n "$(object "$asgi_frameworks")" ]; then
-    echo "uvicorn --host 0.0.0.0 --port \$PORT $(object "$asgi_frameworks")"
-  elif [ -n "$(object Flask)" ]; then
-    echo "$gunicorn $(object Flask)"
-  else
-    for file in streamlit_app.py app.py main.py; do
-      if installed streamlit && [ -f "$file" ]; then
-        echo "streamlit run --server.port \$PORT --server.address 0.0.0.0 $file"
-        return
-      fi
-    done
-    for file in main.py app.py server.py; do
-      if [ -f "$file" ]; then echo "python $file"; return; fi
-    done
-  fi
+  local factory='' object
+  [[ $target != *'()' ]] || factory=' --factory'
+  object=$(printf %q "${target%'()'}")
+  [ -z "$import_path" ] || printf 'PYTHONPATH=%q${PYTHONPATH:+:$PYTHONPATH} ' "$import_path"
+  case $kind in
+    django) django_command ;;
+    asgi) echo "uvicorn --host 0.0.0.0 --port \$PORT$factory $object" ;;
+    wsgi) if [[ $target = *\) ]]; then echo "$gunicorn ${target@Q}"; else echo "$gunicorn $object"; fi ;;
+    dash)
+      echo "from importlib import import_module; application = import_module('${target%%:*}').${target#*:}.server" | add_module flynn_dash
+      echo "$gunicorn flynn_dash" ;;
+    aiohttp) echo "$gunicorn --worker-class aiohttp.GunicornWebWorker ${target@Q}" ;;
+    sanic) echo "sanic --host 0.0.0.0 --port \$PORT$factory $object" ;;
+    streamlit) echo "streamlit run --server.port \$PORT --server.address 0.0.0.0 $object" ;;
+    server | script) echo "$target" ;;
+    site) printf '/runner/static %q\n' "$target" ;;
+  esac
 }

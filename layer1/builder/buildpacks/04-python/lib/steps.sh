@@ -49,13 +49,18 @@ install_dependencies() {
   needs_key || forget_key
   case $(dependency_source) in
     uv.lock)
+      check_uv_lock
       if grep -q '^\[tool\.uv\.workspace' pyproject.toml; then options=(--all-packages); fi
       uv sync --frozen --no-dev "${options[@]}" --python "$python" ;;
     poetry.lock)
       run_tool poetry install --no-interaction --no-ansi --only main --no-root
       install_own_package ;;
     Pipfile.lock | Pipfile)
-      [ -f Pipfile.lock ] || PIPENV_YES=1 run_tool pipenv lock
+      if [ ! -f Pipfile.lock ]; then
+        PIPENV_YES=1 run_tool pipenv lock
+      elif [ -f Pipfile ] && [[ $(run_tool pipenv verify 2>&1) = *out-of-date* ]]; then
+        warn "Pipfile.lock is outdated, so changes to Pipfile are ignored: run 'pipenv lock' and commit the result"
+      fi
       run_tool pipenv requirements >"$TMPDIR/requirements.txt"
       uv pip install --no-config -r - <"$TMPDIR/requirements.txt" ;;
     pdm.lock)
@@ -72,6 +77,13 @@ install_dependencies() {
     *) echo 'No dependencies' ;;
   esac
   forget_key
+}
+
+# `uv sync --locked` would also refuse a lock file that was created with another index than the build's mirror.
+check_uv_lock() {
+  local missing
+  missing=$(/usr/bin/python3 -I "$here/lib/uv_lock.py" "$(find_upwards test -f uv.lock)/uv.lock")
+  [ -z "$missing" ] || cannot_work "uv.lock is outdated: it lacks $missing from pyproject.toml. Run 'uv lock' and commit the result."
 }
 
 # A project with a src/ directory or with commands of its own only runs when it is installed. Others run from their
@@ -131,33 +143,6 @@ relocate_venv() {
   rm -f .venv/lib/python*/site-packages/__pycache__/*editable*
 }
 
-# Runs Django's collectstatic. Projects without STATIC_ROOT are skipped.
-collect_static_files() {
-  local manage output
-  [ -z "${DISABLE_COLLECTSTATIC:-}" ] || return 0
-  manage=$(find . -maxdepth 3 -name manage.py -not -path './.venv/*' -not -path './node_modules/*' | head -n 1)
-  [ -n "$manage" ] && python -c 'import django' 2>/dev/null || return 0
-  step "Collecting static files ($manage collectstatic)"
-  if output=$(python "$manage" collectstatic --noinput 2>&1); then
-    tail -n 1 <<<"$output"
-  elif grep -qE "STATIC_ROOT setting|Unknown command: 'collectstatic'" <<<"$output"; then
-    echo 'Skipped: STATIC_ROOT is not set'
-  else
-    tail -n 20 <<<"$output" >&2
-    fail "$manage collectstatic failed (see above)" "$(collectstatic_advice "$output")"
-  fi
-}
-
-collectstatic_advice() {
-  local skip="skip this step with 'flynn env set DISABLE_COLLECTSTATIC=1'"
-  case $1 in
-    *'unable to open database file'*) echo "The directory of an SQLite database is missing: add it with 'flynn volume add web:PATH', or $skip" ;;
-    *'in __getitem__'*KeyError* | *UndefinedValueError* | *'environment variable'* | *'setting must not be empty'* | *'Field required'*)
-      echo "Set the variables that your settings need with 'flynn env set', or $skip" ;;
-    *) echo "If the app does not need it, $skip" ;;
-  esac
-}
-
 write_profile() {
   mkdir -p .profile.d
   cat >.profile.d/python.sh <<PROFILE
@@ -173,5 +158,6 @@ export PATH="\$PATH:$uv_bin" UV_NO_SYNC=1 UV_PYTHON="\$VIRTUAL_ENV/bin/python" U
 export UV_PROJECT_ENVIRONMENT="\$VIRTUAL_ENV" UV_CACHE_DIR="\${UV_CACHE_DIR:-/tmp/uv}"
 PROFILE
   fi
+  framework_profile >>.profile.d/python.sh
   [ -z "${FLYNN_EXPORT:-}" ] || cp .profile.d/python.sh "$FLYNN_EXPORT"
 }

@@ -60,9 +60,21 @@ java_for_gradle() {
   echo $(($1 < oldest ? oldest : $1 > newest ? newest : $1))
 }
 
+# The major version of a name such as temurin-21.0.5+11 in the files of mise and asdf.
+managed_java() {
+  local text
+  text=$(tool_version java)
+  if [[ $text =~ (^|-)(1\.)?([0-9]+) ]]; then
+    echo "${BASH_REMATCH[3]}"
+  elif [ -n "$text" ]; then
+    warn "Ignoring java $text of mise or asdf: expected a major version such as $default_java"
+  fi
+}
+
 install_java() {
   local major
   major=$(pinned_java)
+  [ -n "$major" ] || major=$(managed_java)
   if [ -z "$major" ]; then
     major=$(inferred_java)
     advise_if "$(java_version_errors)" \

@@ -110,20 +110,48 @@ build_with_gradle() {
   fail 'Gradle failed (see above)'
 }
 
+# Whether a file of the Maven or Gradle build matches an extended regular expression.
+build_mentions() { grep -rqsE --include=pom.xml --include='*.gradle*' --include='*.toml' "$1" .; }
+
+# Whether the app's configuration matches an extended regular expression. Variables would override those settings.
+configures() {
+  grep -rqsiE --include='application*.properties' --include='application*.y*ml' --exclude-dir={test,test-classes} "^[^#]*($1)" .
+}
+
+# Usage: default_variable NAME VALUE
+default_variable() { printf '[ -n "${%s:-}" ] || export %s=%s\n' "$1" "$1" "$2"; }
+
+# Makes frameworks listen on $PORT, and take the scheme and the client's address from the router's headers.
+framework_profile() {
+  # Tomcat's own list lacks 198.18.0.0/15, which can contain the job network and therefore the router.
+  local private='(10|127|169\.254|172\.(1[6-9]|2\d|3[01])|192\.168|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])|198\.1[89])\..*'
+  if build_mentions 'org\.springframework\.boot' && ! configures 'forward[-_]?headers|remote[-_]?ip|internal[-_]?proxies'; then
+    default_variable SERVER_FORWARD_HEADERS_STRATEGY native
+    echo '[ -n "${SERVER_TOMCAT_REMOTEIP_INTERNALPROXIES:-}" ] ||'
+    default_variable SERVER_TOMCAT_REMOTEIP_INTERNAL_PROXIES "'$private|0:0:0:0:0:0:0:1|::1|f[cd]..:.*|fe[89ab].:.*'"
+  fi
+  if build_mentions 'io\.quarkus'; then
+    default_variable QUARKUS_HTTP_PORT '"${PORT:-8080}"'
+    configures 'proxy-address-forwarding' || default_variable QUARKUS_HTTP_PROXY_PROXY_ADDRESS_FORWARDING true
+  fi
+  if build_mentions 'io\.micronaut'; then default_variable MICRONAUT_SERVER_PORT '"${PORT:-8080}"'; fi
+}
+
 write_profile() {
-  local profile=$build/.profile.d/java.sh sources=(-rqs --include=pom.xml --include='*.gradle*' --include='*.toml')
+  local profile=$build/.profile.d/java.sh
   mkdir -p "$build/.profile.d"
   cat >"$profile" <<PROFILE
 export JAVA_HOME="$java_home" PATH="$java_home/bin:\$PATH"
 export JAVA_TOOL_OPTIONS="\${JAVA_TOOL_OPTIONS:--XX:MaxRAMPercentage=70.0 -Dfile.encoding=UTF-8}"
 export SERVER_PORT="\${SERVER_PORT:-\${PORT:-}}"
 PROFILE
+  framework_profile >>"$profile"
   # MariaDB's driver rejects jdbc:mysql URLs.
-  if grep "${sources[@]}" mariadb-java-client . && ! grep "${sources[@]}" mysql-connector .; then
+  if build_mentions mariadb-java-client && ! build_mentions mysql-connector; then
     echo 'flynn_mysql_driver=mariadb' >>"$profile"
   fi
   cat "$packs/05-java/lib/jdbc.sh" >>"$profile"
-  if [[ -n ${MYSQL_URL:-} ]] && grep "${sources[@]}" mysql-connector .; then warn_about_dialect; fi
+  if [[ -n ${MYSQL_URL:-} ]] && build_mentions mysql-connector; then warn_about_dialect; fi
   if [[ ${DATABASE_URL:-}${MYSQL_URL:-} =~ (postgres(ql)?|mysql2?|mariadb):// && -z ${SPRING_DATASOURCE_URL:-}${DISABLE_SPRING_DATASOURCE_URL:-} ]] &&
     grep -rqs --include='application*.properties' --include='application*.y*ml' datasource .; then
     warn "The app's database replaces spring.datasource of its files: set DISABLE_SPRING_DATASOURCE_URL=true to keep those settings"

@@ -2,15 +2,18 @@
 # The steps of building a Go app, sourced by bin/compile.
 
 # Prints the version in a directive of go.work or go.mod: `go`, `toolchain` or Heroku's comment.
-go_directive() { sed -nE "s/^$2[[:space:]]+(go)?([0-9][0-9A-Za-z.]*).*/\2/p" "$1" 2>/dev/null | head -n 1; }
+go_directive() { sed -nE "s/^$2[[:space:]]+(go)?([0-9][0-9A-Za-z.]*).*/\2/p" "$1" 2>/dev/null | head -n 1 || true; }
 
 requested_go() {
-  local requested file
+  local requested file minimum
   requested=${GOVERSION:-$(go_directive go.mod '\/\/ \+heroku goVersion')}
   for file in "$(find_upwards test -f go.work)/go.work" go.mod; do
     requested=${requested:-$(go_directive "$file" toolchain)}
-    requested=${requested:-$(go_directive "$file" go)}
+    minimum=$(go_directive "$file" go)
+    [ -z "$requested$minimum" ] || break
   done
+  # The go directive is the oldest version that a version manager can select.
+  [ -n "$requested" ] || requested=$({ echo "$minimum"; tool_version go golang | grep '^[0-9]' || true; } | sort -V | tail -n 1)
   echo "${requested#go}"
 }
 

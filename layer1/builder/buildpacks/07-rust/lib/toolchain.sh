@@ -2,7 +2,7 @@
 # Installs the Rust toolchain that the project requests. Sourced by bin/compile.
 
 install_rust() {
-  local directory file request=stable channel extras
+  local directory file request='' channel extras
   directory=$(find_upwards compgen -G 'rust-toolchain*')
   for file in "$directory/rust-toolchain" "$directory/rust-toolchain.toml"; do
     if [ -n "$directory" ] && [ -f "$file" ]; then
@@ -10,7 +10,8 @@ install_rust() {
       break
     fi
   done
-  read -r channel extras <<<"$request"
+  [ -n "$request" ] || request=$(tool_version rust)
+  read -r channel extras <<<"${request:-stable}"
   provide --match rust_match --key "$extras" --hint 'change the channel in rust-toolchain.toml' tools rust Rust "$channel" \
     "rust_official:$(host_of "$(rust_dist)")" rust_debian:Debian rust_conda:conda-forge
   if [ -d "$place/usr" ]; then

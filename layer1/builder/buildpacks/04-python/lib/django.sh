@@ -1,0 +1,91 @@
+# shellcheck shell=bash
+# Starts and checks Django projects. Sourced by bin/compile, in the app's directory.
+
+find_manage_py() {
+  find . -maxdepth 3 -name manage.py -not -path './.venv/*' -not -path './node_modules/*' -printf '%d %P\n' | sort | sed -n '1s/^. //p'
+}
+
+# Usage: django_settings FILE. Prints the settings module that manage.py or wsgi.py names.
+django_settings() { tr -d '\n' <"$1" | sed -nE "s/.*DJANGO_SETTINGS_MODULE['\"], *['\"]([A-Za-z0-9_.]+)['\"].*/\1/p"; }
+
+# Usage: django_package MANAGE_PY. Prints the package that has wsgi.py and asgi.py.
+django_package() {
+  local package
+  package=$(django_settings "$1" | cut -d. -f1)
+  [ -n "$package" ] || package=$(cd "$(dirname "$1")" && compgen -G '*/wsgi.py' | sed -n '1s,/.*,,p') || true
+  echo "$package"
+}
+
+is_channels_app() { installed daphne && ! installed gunicorn && [ -f "$(dirname "$target")/$(django_package "$target")/asgi.py" ]; }
+
+# Whether the default command loads the app through flynn_django.py.
+uses_flynn_django() { [ "$kind" = django ] && ! is_channels_app && { ${is_server_added:-false} || ! has_old_defaults; }; }
+
+django_command() {
+  local package wsgi='' directory=${target%manage.py}
+  package=$(django_package "$target")
+  [ -z "$directory" ] || printf 'cd %q && exec ' "${directory%/}"
+  if is_channels_app; then
+    echo "daphne --bind 0.0.0.0 --port \$PORT $package.asgi:application"
+  elif uses_flynn_django; then
+    # A project with its own server has prepared wsgi.py for production, and may select other settings there.
+    ${is_server_added:-false} || [ ! -f "$directory$package/wsgi.py" ] || wsgi=$package.wsgi
+    sed "s/@SETTINGS@/$(django_settings "$target")/; s/@WSGI@/$wsgi/" "$here/lib/flynn_django.py" | add_module flynn_django
+    echo "$gunicorn flynn_django"
+  elif [ -n "$package" ]; then
+    echo "$gunicorn $package.wsgi"
+  fi
+}
+
+# Warns about settings that do not suit production, as the web process will probably see them.
+check_django_settings() {
+  local manage directory file settings facts database
+  manage=$(find_manage_py)
+  if [ -z "$manage" ] || ! has_package django || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then return 0; fi
+  directory=$(dirname "$manage")
+  file=$directory/$(django_package "$manage")/wsgi.py
+  if ${is_server_added:-false} || [ ! -f "$file" ]; then file=$manage; fi
+  settings=${DJANGO_SETTINGS_MODULE:-$(django_settings "$file")}
+  # Errors in the settings are reported by collectstatic, or when the app starts.
+  facts=$(env -C "$directory" DJANGO_SETTINGS_MODULE="$settings" python - <"$here/lib/django_settings.py" 2>/dev/null) || return 0
+  if grep -qx debug <<<"$facts"; then
+    warn "DEBUG is True in $settings, so error pages show code and settings to every visitor: set DEBUG = False"
+  fi
+  if grep -qx no-hosts <<<"$facts" && ! uses_flynn_django; then
+    warn "ALLOWED_HOSTS is empty in $settings, so Django rejects requests for the app's domains: set ALLOWED_HOSTS = [\"*\"]"
+  fi
+  database=$(sed -n 's/^sqlite //p' <<<"$facts")
+  if [ -z "$database" ] || is_on_volume "$database"; then return 0; fi
+  warn_about_sqlite "DATABASES in $settings"
+  if [ "$kind" = django ] && [[ $database = "$top"/* ]] && [ ! -s "$database" ] && ! has_old_defaults; then
+    step "Creating the tables of ${database#"$build"/} ($manage migrate)"
+    DJANGO_SETTINGS_MODULE=$settings python "$manage" migrate --noinput --verbosity 0 || warn "$manage migrate failed (see above)"
+  fi
+}
+
+# Runs Django's collectstatic. Projects without STATIC_ROOT are skipped.
+collect_static_files() {
+  local manage output
+  [ -z "${DISABLE_COLLECTSTATIC:-}" ] || return 0
+  manage=$(find_manage_py)
+  [ -n "$manage" ] && python -c 'import django' 2>/dev/null || return 0
+  step "Collecting static files ($manage collectstatic)"
+  if output=$(python "$manage" collectstatic --noinput 2>&1); then
+    tail -n 1 <<<"$output"
+  elif grep -qE "STATIC_ROOT setting|Unknown command: 'collectstatic'" <<<"$output"; then
+    echo 'Skipped: STATIC_ROOT is not set'
+  else
+    tail -n 20 <<<"$output" >&2
+    fail "$manage collectstatic failed (see above)" "$(collectstatic_advice "$output")"
+  fi
+}
+
+collectstatic_advice() {
+  local skip="skip this step with 'flynn env set DISABLE_COLLECTSTATIC=1'"
+  case $1 in
+    *'unable to open database file'*) echo "The directory of an SQLite database is missing: add it with 'flynn volume add web:PATH', or $skip" ;;
+    *'in __getitem__'*KeyError* | *UndefinedValueError* | *'environment variable'* | *'setting must not be empty'* | *'Field required'*)
+      echo "Set the variables that your settings need with 'flynn env set', or $skip" ;;
+    *) echo "If the app does not need it, $skip" ;;
+  esac
+}
