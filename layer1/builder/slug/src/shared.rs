@@ -12,6 +12,10 @@ pub const META_SHARED: &str = "slugbuilder.shared_runtimes";
 
 /// Files of Ruby and PHP apps, which are detected first and whose default runtimes are preinstalled.
 const PREINSTALLED: [&str; 2] = ["Gemfile", "composer.json"];
+/// Files of Deno and Hugo projects. Hugo's modules are listed in a `go.mod`.
+const OTHER_TOOLS: [&str; 5] = ["deno.json", "deno.jsonc", "hugo.toml", "hugo.yaml", "hugo.json"];
+/// Files of version managers, which only buildpacks parse.
+const VERSION_MANAGERS: [&str; 3] = ["mise.toml", ".mise.toml", ".tool-versions"];
 const MAX_VERSION: usize = 40;
 
 /// A runtime that an installation job has packed. `L` is the image manifest's layer type.
@@ -41,7 +45,8 @@ impl RuntimeRequest {
     pub fn predict(read: impl Fn(&str) -> Option<String>) -> Option<Self> {
         let has_any = |names: &[&str]| names.iter().any(|name| read(name).is_some());
         let value = |name: &str, prefix: &str| line_after(&read(name)?, prefix);
-        let (language, version) = if has_any(&PREINSTALLED) {
+        let is_other_tool = has_any(&OTHER_TOOLS) && !has_any(&["package.json"]);
+        let (language, version) = if has_any(&PREINSTALLED) || is_other_tool {
             return None;
         } else if has_any(&["requirements.txt", "pyproject.toml", "Pipfile"]) {
             let version = value(".python-version", "")
@@ -61,8 +66,17 @@ impl RuntimeRequest {
         } else {
             let package: serde_json::Value = serde_json::from_str(&read("package.json")?).ok()?;
             let version = package["engines"]["node"].as_str().map(str::to_owned);
-            ("node", version.or_else(|| value(".nvmrc", "")).or_else(|| value(".node-version", "")))
+            let version =
+                version.or_else(|| value(".nvmrc", "")).or_else(|| value(".node-version", ""));
+            let others = [&package["volta"], &package["devEngines"]["runtime"]];
+            if version.is_none() && others.iter().any(|source| !source.is_null()) {
+                return None;
+            }
+            ("node", version)
         };
+        if version.is_none() && has_any(&VERSION_MANAGERS) {
+            return None;
+        }
         let version = version.unwrap_or_default();
         let is_allowed = |byte: u8| byte.is_ascii_digit() || b".xv*^~<>=|, ".contains(&byte);
         (version.len() <= MAX_VERSION && version.bytes().all(is_allowed))
@@ -101,6 +115,26 @@ mod tests {
         assert_eq!(predict(&[("pom.xml", "")]).unwrap(), "java ");
         assert_eq!(predict(&[engines, ("Gemfile", "")]), None);
         assert_eq!(predict(&[("index.html", "")]), None);
+    }
+
+    #[test]
+    fn a_version_that_only_the_buildpack_reads_is_not_predicted() {
+        let package = ("package.json", "{}");
+        let volta = ("package.json", r#"{"volta": {"node": "20.1.0"}}"#);
+        let runtime = ("package.json", r#"{"devEngines": {"runtime": {"name": "node"}}}"#);
+        for files in [
+            &[volta][..],
+            &[runtime],
+            &[package, ("mise.toml", "")],
+            &[package, (".mise.toml", "")],
+            &[("requirements.txt", ""), (".tool-versions", "python 3.11")],
+            &[("deno.jsonc", "{}"), ("requirements.txt", "")],
+            &[("hugo.toml", ""), ("go.mod", "go 1.25")],
+        ] {
+            assert_eq!(predict(files), None, "{files:?}");
+        }
+        assert_eq!(predict(&[volta, ("mise.toml", ""), (".nvmrc", "22")]).unwrap(), "node 22");
+        assert_eq!(predict(&[package, ("hugo.toml", "")]).unwrap(), "node ");
     }
 
     #[test]

@@ -18,7 +18,7 @@ use tokio::io::{ReadHalf, WriteHalf};
 use tokio::time::timeout;
 
 use super::attached::{JobError, TERM, listen, send};
-use super::{StageContext, runtimes, shared};
+use super::{StageContext, defaults, runtimes, shared};
 use crate::pipe;
 use crate::push_context;
 use crate::settings::BUILD_ENV;
@@ -59,6 +59,8 @@ pub(crate) enum BuildError {
     NoKey,
     #[error("no release to run the build job with: neither the app nor gitreceive has one")]
     NoRelease,
+    #[error("cannot read the previous slug, which determines the default versions (push again)")]
+    Defaults(#[source] ClientError),
     #[error("cannot start the build job")]
     Start(#[source] ClientError),
     #[error("cannot get the values of write-only variables")]
@@ -88,7 +90,13 @@ pub(super) async fn run(
             ))
             .await;
     }
-    let mounts = match shared::request(context, &source) {
+    let defaults = if context.method == super::Method::Buildpack {
+        Some(defaults::for_build(context).await.map_err(BuildError::Defaults)?)
+    } else {
+        None
+    };
+    let shared = defaults.as_ref().and_then(|defaults| shared::request(context, &source, defaults));
+    let mounts = match shared {
         // A job that is left behind runs until it is found to be an orphan, or until its time limit.
         Some(runtime) => tokio::select! {
             () = &mut shutdown => return Err(BuildError::Cancelled),
@@ -98,6 +106,7 @@ pub(super) async fn run(
     };
     let mut request = request(context, slug, mounts.images.clone())?;
     request.env.extend(mounts.variables());
+    request.env.extend(defaults.map(defaults::variable));
     request.env.extend(cluster_ca(&context.platform).await);
     request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();
@@ -151,6 +160,7 @@ fn may_still_run(error: &BuildError) -> bool {
         BuildError::Job(JobError::Exit { .. })
         | BuildError::Image(_)
         | BuildError::NoKey
+        | BuildError::Defaults(_)
         | BuildError::Values(_)
         | BuildError::Placeholder(_)
         | BuildError::NoRelease => false,

@@ -22,7 +22,7 @@ use super::attached::{listen, send};
 use super::build::{self, BuildError};
 use super::method::Method;
 use super::runtimes::{Mounts, layer_path};
-use super::{ReceiveError, StageContext, release, token};
+use super::{ReceiveError, StageContext, defaults, release, token};
 use crate::blobs::{Blobs, Stored, Version};
 use crate::source::Source;
 use crate::terminal::Terminal;
@@ -75,8 +75,13 @@ impl Entry {
 }
 
 /// The shared runtime that this build should start with. An app with a slug has its own runtimes, and a fork's preview
-/// must not use the operator's mirrors.
-pub(super) fn request(context: &StageContext<'_>, source: &Source) -> Option<RuntimeRequest> {
+/// must not use the operator's mirrors. The default version of a shared runtime is that of a new app, which a preview
+/// with its parent's `defaults` may not get.
+pub(super) fn request(
+    context: &StageContext<'_>,
+    source: &Source,
+    defaults: &str,
+) -> Option<RuntimeRequest> {
     let env = context.env();
     let read = |name: &str| Some(slug::text(&source.read_file(&env, name, MAX_FILE).ok()??));
     let is_own_source =
@@ -87,7 +92,8 @@ pub(super) fn request(context: &StageContext<'_>, source: &Source) -> Option<Run
         && !env.keys().any(is_own_source)
         && context.app_json.buildpacks.is_empty()
         && read(".buildpacks").is_none();
-    is_eligible.then(|| RuntimeRequest::predict(read)).flatten()
+    let request = is_eligible.then(|| RuntimeRequest::predict(read)).flatten();
+    request.filter(|request| !request.version.is_empty() || defaults == defaults::current())
 }
 
 /// Installs the runtime unless the index has it, and lets the app use its layers. After an error, the build installs
@@ -149,7 +155,8 @@ async fn find_or_install(
     if let Some(found) = index.into_iter().find(|found| found.has_key_of(&entry))
         && are_stored(blobs, &found.runtimes).await?
     {
-        if now.abs_diff(found.checked_at) < MAX_AGE.as_secs() {
+        let has_same_defaults = defaults::month(found.checked_at) == defaults::month(now);
+        if has_same_defaults && now.abs_diff(found.checked_at) < MAX_AGE.as_secs() {
             return Ok(found.runtimes);
         }
         entry.runtimes = found.runtimes;
@@ -183,6 +190,7 @@ async fn install(
     let request = serde_json::to_string(&entry.request).map_err(ReceiveError::Manifest)?;
     let mut env = mounts.variables();
     env.extend(settings.build_env().map(|(name, value)| (name.to_owned(), value.to_owned())));
+    env.extend([defaults::variable(defaults::month(entry.checked_at))]);
     env.insert(slug::INSTALL_VARIABLE.to_owned(), request);
     env.insert("SLUG_IMAGE_ID".to_owned(), id.to_string());
     env.insert("CONTROLLER_KEY".to_owned(), build::token_for(settings, &app, &id)?);

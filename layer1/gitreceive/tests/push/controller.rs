@@ -60,6 +60,8 @@ pub(crate) struct Inner {
     /// The team that owns the app.
     pub(crate) team: &'static str,
     pub(crate) app_meta: Value,
+    /// The current release of the app `parent`.
+    pub(crate) parent_release: Option<Value>,
     /// Requests for release commands.
     pub(crate) commands: Vec<Value>,
     /// The resources that were created, all of one provider.
@@ -225,8 +227,10 @@ async fn create_resource(State(controller): World) -> Response {
     Json(resource).into_response()
 }
 
-async fn current_release(State(controller): World) -> Response {
-    let release = controller.state().releases.last().cloned();
+async fn current_release(State(controller): World, Path(app): Path<String>) -> Response {
+    let state = controller.state();
+    let release =
+        if app == "parent" { state.parent_release.as_ref() } else { state.releases.last() };
     release.map_or_else(not_found, |release| Json(release).into_response())
 }
 
@@ -236,10 +240,11 @@ async fn artifact(State(controller): World, Path(id): Path<String>) -> Response 
     }
     let state = controller.state();
     let is_built = |build: &Build| build.is_done && build.request["env"]["SLUG_IMAGE_ID"] == *id;
-    if !state.builds.iter().any(is_built) {
-        return not_found();
-    }
+    let Some(build) = state.builds.iter().find(|build| is_built(build)) else { return not_found() };
     let mut meta = json!({"blobstore": "true"});
+    if let Some(defaults) = build.request["env"].get("BUILD_ENV_FLYNN_DEFAULTS") {
+        meta["slugbuilder.defaults"] = defaults.clone();
+    }
     if !state.plan.types.is_empty() {
         meta["slugbuilder.process_types"] = json!(state.plan.types);
     }
