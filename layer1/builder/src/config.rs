@@ -95,11 +95,12 @@ pub struct Config {
 /// The paths that the builder uses.
 #[derive(Clone, Debug)]
 pub struct Directories {
-    /// The builder writes only below this directory.
+    /// The cache and other temporary files. Files are renamed between it, `app` and `runtimes`, so the three must be on
+    /// one file system. In a job, that is the root, whose changes are stored on the scratch disk.
     pub tmp: PathBuf,
-    /// The path at which the app is built and later runs: a link into `tmp`.
+    /// The path at which the app is built and later runs.
     pub app: PathBuf,
-    /// The path at which runtimes are installed and later run: a link into `tmp`.
+    /// The path at which runtimes are installed and later run.
     pub runtimes: PathBuf,
     pub buildpacks: PathBuf,
     /// The directory with `passwd` and `group`, to which the build user is added. `None` skips this.

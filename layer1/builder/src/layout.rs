@@ -2,7 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
+use std::os::unix::fs::{PermissionsExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, OFlags};
@@ -61,39 +61,23 @@ impl Layout {
     fn create_directories(&self, tmp: &Path) -> io::Result<()> {
         fs::create_dir_all(tmp)?;
         fs::set_permissions(tmp, Permissions::from_mode(0o1777))?;
-        let mounted = self.adopt_mounted_runtimes()?;
-        let links = [(&self.app, "build"), (&self.runtimes, "runtimes")];
-        for (link, directory) in links.into_iter().take(if mounted { 1 } else { 2 }) {
-            let directory = tmp.join(directory);
-            fs::create_dir_all(&directory)?;
-            self.chown(&directory)?;
-            // An image may have an empty directory there.
-            drop(fs::remove_dir(link));
-            if !link.is_symlink() {
-                symlink(&directory, link)?;
-            }
-        }
-        for directory in [&self.cache, &self.home, &self.buildpacks, &self.work] {
+        // An image may have an empty directory there, which overlayfs could not rename.
+        drop(fs::remove_dir(&self.app));
+        // Neither `app` nor `runtimes` may be a link: tools would record its target, which jobs lack.
+        for directory in
+            [&self.app, &self.runtimes, &self.cache, &self.home, &self.buildpacks, &self.work]
+        {
             fs::create_dir_all(directory)?;
             self.chown(directory)?;
+        }
+        // The build user installs other versions next to the mounted runtimes.
+        for name in fs::read_dir(&self.runtimes)? {
+            self.chown(&name?.path())?;
         }
         if self.user.is_some() {
             lchown(&self.work, Some(0), Some(0))?;
         }
         fs::set_permissions(&self.work, Permissions::from_mode(0o700))
-    }
-
-    /// Lets the build user install runtimes next to the mounted ones. Returns whether any are mounted.
-    fn adopt_mounted_runtimes(&self) -> io::Result<bool> {
-        if self.runtimes.is_symlink() || !self.runtimes.is_dir() {
-            return Ok(false);
-        }
-        let names: Vec<_> = fs::read_dir(&self.runtimes)?.collect::<Result<_, _>>()?;
-        for name in &names {
-            self.chown(&name.path())?;
-        }
-        self.chown(&self.runtimes)?;
-        Ok(!names.is_empty())
     }
 
     /// Changes the owner to the build user, without following links.
@@ -163,9 +147,8 @@ impl Layout {
 
     /// Fails if build code has replaced one of the directories that are packed, for example by a link.
     pub(crate) fn check_directories(&self) -> Result<(), BuildError> {
-        let runtimes = self.runtimes.is_symlink().then(|| self.tmp.join("runtimes"));
-        for path in [self.tmp.join("build"), self.cache.clone()].into_iter().chain(runtimes) {
-            if !fs::symlink_metadata(&path).is_ok_and(|found| found.is_dir()) {
+        for path in [&self.app, &self.cache, &self.runtimes] {
+            if !fs::symlink_metadata(path).is_ok_and(|found| found.is_dir()) {
                 let action = format!("the build removed or replaced {}", path.display());
                 return Err(BuildError::Io { action, source: io::ErrorKind::NotADirectory.into() });
             }

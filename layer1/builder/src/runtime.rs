@@ -227,7 +227,7 @@ fn unpack(file: &Path, runtime: &Runtime, layout: &Layout) -> io::Result<bool> {
         && is_directory(&unpacked, name, version)
         && pack_layer(&unpacked, name, version, file.to_owned())?.layer == *layer;
     if is_genuine {
-        let parent = layout.runtimes.canonicalize()?.join(name);
+        let parent = layout.runtimes.join(name);
         fs::create_dir_all(&parent)?;
         layout.chown(&parent)?;
         fs::rename(runtime.directory(&unpacked), parent.join(version))?;

@@ -48,8 +48,9 @@ pub(crate) async fn unpack(
     blocking(move || {
         kit_archive::unpack(source, &layout.app, LIMITS, Links::Inside)?;
         layout.take_environment().map_err(BuildError::io("cannot read the app's environment"))?;
-        let source = layout.app.canonicalize().and_then(|source| layout.chown_tree(&source));
-        source.map_err(BuildError::io("cannot change the owner of the source"))
+        layout
+            .chown_tree(&layout.app)
+            .map_err(BuildError::io("cannot change the owner of the source"))
     })
     .await
 }
@@ -150,6 +151,5 @@ pub(crate) fn describe(layout: &Layout) -> Box<Contents> {
 
 /// Makes a path relative to the app's root.
 pub(crate) fn relative_to_app(layout: &Layout, path: &Path) -> PathBuf {
-    let root = layout.app.canonicalize().unwrap_or_else(|_| layout.app.clone());
-    path.strip_prefix(&root).or_else(|_| path.strip_prefix(&layout.app)).unwrap_or(path).to_owned()
+    path.strip_prefix(&layout.app).unwrap_or(path).to_owned()
 }

@@ -178,7 +178,7 @@ async fn the_platforms_ssh_key_can_be_used_but_not_read() {
     let secret = fs::read_to_string(&key).unwrap();
     fixture.set("SSH_CLIENT_KEY", secret.trim_end());
     fixture.set("SSH_CLIENT_HOSTS", "git.example ssh-ed25519 AAAA");
-    let compile = "ssh-add -l; cat ~/.ssh/known_hosts; grep -rl PRIVATE ~ $TMPDIR/build; ssh-add -D; ssh-add -l; true";
+    let compile = "ssh-add -l; cat ~/.ssh/known_hosts; grep -rl PRIVATE ~ $1; ssh-add -D; ssh-add -l; true";
     fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let done = fixture.build(&[("a", "")]).await.ok();
     assert!(done.out.contains("platform (ED25519)"), "{}{}", done.out, done.err);
@@ -358,12 +358,11 @@ async fn a_full_disk_is_reported() {
         &[DETECT_ALL, ("bin/compile", "head -c 100M /dev/zero >$1/large")],
     );
     let config = fixture.config();
-    let tmp = config.directories.tmp.clone();
-    fs::create_dir_all(&tmp).unwrap();
+    let root = config.directories.app.parent().unwrap().to_owned();
     let flags = rustix::mount::MountFlags::empty();
-    rustix::mount::mount("disk", &tmp, "tmpfs", flags, Some(c"size=32m")).unwrap();
+    rustix::mount::mount("disk", &root, "tmpfs", flags, Some(c"size=32m")).unwrap();
     let (text, code) = fixture.build_with(config, tar(&[("a", "")])).await.failure();
-    rustix::mount::unmount(&tmp, rustix::mount::UnmountFlags::DETACH).unwrap();
+    rustix::mount::unmount(&root, rustix::mount::UnmountFlags::DETACH).unwrap();
     assert!(text.starts_with("bin/compile of large failed"), "{text}");
     assert!(text.contains("The build's disk is full (32MB)"), "{text}");
     assert_eq!(code, 1);

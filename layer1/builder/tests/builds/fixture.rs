@@ -118,7 +118,7 @@ impl Fixture {
         config.is_user_exclusive = false;
         config.directories = Directories {
             app: tmp.join("app"),
-            runtimes: tmp.join("runtimes-link"),
+            runtimes: tmp.join("runtimes"),
             buildpacks: self.dir.path().join("own"),
             accounts: None,
             ca_bundle: PathBuf::from("/no/bundle"),

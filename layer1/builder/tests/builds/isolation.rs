@@ -1,6 +1,7 @@
 //! Build code cannot outlive its step or redirect what the builder reads and writes.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 use std::process::Command;
 
 use builder::User;
@@ -36,13 +37,17 @@ async fn links_of_the_build_are_not_followed() {
     fixture.build(&[("a", "")]).await.ok();
     assert_eq!(fs::read_to_string(&target).unwrap(), "unchanged");
 
-    for name in ["build", "cache", "runtimes"] {
-        let compile = format!("cd $TMPDIR; mv {name} moved; ln -s moved {name}");
+    for name in ["$1", "$2", "$FLYNN_RUNTIMES"] {
+        let compile = format!("mv {name} {name}.moved; ln -s {name}.moved {name}");
         fixture.built_in_buildpack(
             "10-test",
             &[DETECT_ALL, ("bin/compile", &compile), ("bin/release", "echo '--- {}'")],
         );
-        let (text, _) = fixture.build(&[("a", "")]).await.failure();
+        let config = fixture.config();
+        // In a job, only root may rename entries of this directory.
+        let root = config.directories.app.parent().unwrap();
+        fs::set_permissions(root, fs::Permissions::from_mode(0o777)).unwrap();
+        let (text, _) = fixture.build_with(config, tar(&[("a", "")])).await.failure();
         assert!(text.contains("the build removed or replaced"), "{name}: {text}");
     }
     fixture.stop().await;

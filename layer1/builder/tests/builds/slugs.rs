@@ -225,3 +225,29 @@ async fn links_outside_the_source_are_rejected() {
     assert_eq!(done.failure().0, "Procfile links to a file outside the app");
     fixture.stop().await;
 }
+
+#[tokio::test]
+async fn tools_record_the_paths_that_jobs_have() {
+    let compile = "cd $1; realpath . $FLYNN_RUNTIMES >paths";
+    let mut fixture = Fixture::with_compile(compile).await;
+    let project_path = format!("{}/PROJECT_PATH", super::fixture::ENV_DIR);
+    for source in [&[("a", "")][..], &[("web/a", ""), (&project_path, "web")]] {
+        let config = fixture.config();
+        let directories = &config.directories;
+        let expected =
+            format!("{}\n{}\n", directories.app.display(), directories.runtimes.display());
+        fixture.build_with(config, super::fixture::tar(source)).await.ok();
+        assert_eq!(fixture.newest_slug()["app/paths"], expected);
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn the_defaults_reach_buildpacks_and_are_stored_with_the_slug() {
+    let mut fixture = Fixture::with_compile("echo $FLYNN_DEFAULTS >$1/defaults").await;
+    fixture.set("BUILD_ENV_FLYNN_DEFAULTS", "2027-01");
+    fixture.build(&[("a", "")]).await.ok();
+    assert_eq!(fixture.newest_slug()["app/defaults"], "2027-01\n");
+    assert_eq!(fixture.newest_artifact()["meta"]["slugbuilder.defaults"], "2027-01");
+    fixture.stop().await;
+}
