@@ -1,6 +1,6 @@
 //! Turns a build's error and output into the cause that gitreceive passes on.
 
-use controller_api::{Failure, FailureKind, PROJECT_PATH};
+use controller_api::{Failure, FailureKind, PROJECT_PATH, error_line};
 use kit_artifact::Architecture;
 
 use crate::architecture;
@@ -110,10 +110,11 @@ fn from_output(error: &BuildError, transcript: &Transcript) -> Failure {
         return Failure { limit, ..Failure::new(kind, line, hint) };
     }
     let message = transcript.message.join(" ").replace(" (see above)", "");
-    let (summary, hint) = match (&transcript.first_error, transcript.tail.back()) {
+    let tail = Vec::from(transcript.tail.clone());
+    let (summary, hint) = match (&transcript.first_error, error_line(&tail)) {
         (Some(line), _) => (line.clone(), message),
         (None, _) if !message.is_empty() => (message, String::new()),
-        (None, Some(line)) => (format!("{error} after printing: {}", line.trim()), message),
+        (None, Some(line)) => (format!("{error} after printing: {line}"), message),
         (None, None) => (format!("{error}, without any output"), message),
     };
     let hint = architecture::hint(Architecture::NATIVE, &transcript.tail).unwrap_or(hint);

@@ -38,6 +38,12 @@ async fn a_failed_step_reports_its_first_error() {
         ),
         ("text\n !     no such version\n", FailureKind::BuildError, "no such version", ""),
         ("text\n", FailureKind::BuildError, "status 2 after printing: text", ""),
+        (
+            "text\nerror Command failed with exit code 1.\n",
+            FailureKind::BuildError,
+            "after printing: text",
+            "",
+        ),
         ("npm error 404 Not Found\n", FailureKind::DependencyNotFound, "404 Not Found", "name"),
         ("missing go.sum entry\n", FailureKind::StaleLockFile, "go.sum entry", "lock file"),
     ] {
