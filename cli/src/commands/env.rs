@@ -1,5 +1,6 @@
 //! `flynn env`: the environment of the app's processes. Every change is a new release.
 
+mod rebuild;
 mod shared;
 
 use std::collections::BTreeMap;
@@ -221,6 +222,7 @@ async fn change(
 
 async fn send(change: &EnvChange, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
+    let old = deploy::current(&controller, &app).await;
     let id = deploy::request(&controller, &app, context, || controller.change_env(&app, change));
     let id = id.await.map_err(|error| match error.invalid_field() {
         // The original client defines this message.
@@ -228,5 +230,11 @@ async fn send(change: &EnvChange, context: &mut Context<'_>) -> Result<()> {
         Some(_) => error,
         None => error.plain_if_invalid(),
     })?;
+    // The change has succeeded, so an error in the advice must not fail the command.
+    if let Ok(Some(old)) = old
+        && let Ok(Some(warning)) = rebuild::warning(&controller, &app, &old, &id).await
+    {
+        context.warn([warning])?;
+    }
     deploy::print_id(&id, context)
 }

@@ -165,3 +165,45 @@ async fn write_only_and_shared_variables_are_set_and_deployed() {
     }
     assert_eq!(cluster.release("copy").await["env"], json!({"MAIL": "second"}));
 }
+
+#[tokio::test]
+async fn a_change_that_needs_a_rebuild_says_so() {
+    let cluster = TestCluster::start().await;
+    let image = cluster.get(&format!("/artifacts/{}", cluster.artifact().await)).await.ok();
+    let slug = json!({"type": "flynn", "uri": "http://blobstore.discoverd/site.json",
+        "manifest": image["manifest"], "layer_url_template": image["layer_url_template"],
+        "meta": {"slugbuilder.static_types": "web"}});
+    let slug = cluster.post("/artifacts", &slug.to_string()).await.field("id");
+    let pushed = json!({"git": "true", "git.commit": "3f2a1c9e"});
+    for (app, mut release) in [
+        ("shop", json!({"meta": pushed})),
+        ("site", json!({"meta": pushed, "artifacts": [slug]})),
+        ("upload", json!({"meta": {"slugrunner.stack": "heroku-18"}})),
+        ("image", json!({"meta": {"image": "nginx"}})),
+    ] {
+        release["processes"] = json!({"web": {"args": ["web"]}});
+        cluster.app_with(app, release, json!({})).await;
+    }
+    let user = TestUser::of(&cluster);
+    let rebuild = |app: &str| format!("run `flynn -a {app} redeploy --rebuild`");
+    for (words, expected) in [
+        ("shop env set A=1 NUXT_PUBLIC_A=1", None),
+        ("shop env set -t web VITE_A=1", None),
+        ("shop env set A=2 VITE_A=1 GATSBY_A=1", Some(("GATSBY_A, VITE_A are", rebuild("shop")))),
+        ("shop env set A=3 VITE_A=1", None),
+        ("shop env unset VITE_A", Some(("VITE_A is", rebuild("shop")))),
+        ("shop env set --reference PUBLIC_A=${A}", Some(("PUBLIC_A is", rebuild("shop")))),
+        ("shop env set A=4", Some(("PUBLIC_A is", rebuild("shop")))),
+        ("site env set A=1", Some(("A is", rebuild("site")))),
+        ("upload env set VITE_A=1", Some(("VITE_A is", "deploy its source again".to_owned()))),
+        ("image env set VITE_A=1", None),
+    ] {
+        let output = user.flynn(&format!("-a {words}")).await;
+        assert!(output.status == 0 && output.out.is_empty(), "{words}: {output:?}");
+        let warning = output.err.lines().find_map(|line| line.strip_prefix("warning: "));
+        let expected = expected.map(|(names, action)| {
+            format!("{names} usually read at build time, so the app needs a rebuild: {action}")
+        });
+        assert_eq!(warning, expected.as_deref(), "{words}");
+    }
+}

@@ -23,6 +23,7 @@ mod backup_schedule;
 mod blob_storage;
 mod build;
 mod build_deployment;
+mod build_variables;
 mod client;
 mod cluster_key;
 pub mod command_text;
@@ -140,6 +141,7 @@ pub use build_deployment::{
     AppSource, BuildDeployment, BuildResult, BuildSettings, BuildStep, DeclaredRoute, META_GIT_URL,
     META_IMAGE_SOURCE, NewBuildDeployment, SourceKind,
 };
+pub use build_variables::BuildVariables;
 pub use client::{
     BuildOutputStream, Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream,
     JsonScanner,

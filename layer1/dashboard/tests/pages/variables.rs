@@ -207,3 +207,21 @@ async fn write_only_and_shared_variables_are_set_and_never_shown() {
     let done = browser.post(&format!("{team}/variables/TOKEN/delete"), &[]).await;
     assert_eq!(done.notice, "TOKEN was deleted.", "{done:?}");
 }
+
+#[tokio::test]
+async fn any_variable_of_a_static_site_offers_a_rebuild() {
+    let site = Site::start().await;
+    let cluster = &site.cluster;
+    let image = cluster.get(&format!("/artifacts/{}", cluster.artifact().await)).await.ok();
+    let slug = json!({"type": "flynn", "uri": "http://blobstore.discoverd/site.json",
+        "manifest": image["manifest"], "layer_url_template": image["layer_url_template"],
+        "meta": {"slugbuilder.static_types": "web"}});
+    let slug = cluster.post("/artifacts", &slug.to_string()).await.field("id");
+    let release = json!({"meta": {"git": "true", "git.commit": "3f2a1c9e"}, "artifacts": [slug],
+        "processes": {"web": {"args": ["web"]}}});
+    cluster.app_with("shop", release, json!({"web": 1})).await;
+    cluster.patch("/apps/shop/env", r#"{"set": {"API_URL": "a"}}"#).await.ok();
+    cluster.settle("shop").await;
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    assert!(browser.get("/apps/shop/environment").await.body.contains("/deployments/rebuild"));
+}

@@ -11,8 +11,8 @@ use axum::Router;
 use axum::extract::Query;
 use axum::response::{IntoResponse as _, Response};
 use controller_api::{
-    Client, EnvChange, Release, Role, SharedVariableUse, SourceKind, check_variable_name, env_file,
-    managed_variables, references, write_only,
+    BuildVariables, Client, EnvChange, Release, Role, SharedVariableUse, SourceKind,
+    check_variable_name, env_file, managed_variables, references, write_only,
 };
 use http::header::CONTENT_DISPOSITION;
 use kit_http::routing::{get, post};
@@ -80,6 +80,7 @@ struct EnvironmentPage {
     unapplied: Option<Entry>,
     /// `None` if it is unknown.
     jobs_up: Option<u32>,
+    build_variables: BuildVariables,
     outdated: Option<Outdated>,
     /// The variables that lack the current value of their shared variable.
     stale: Vec<SharedVariableUse>,
@@ -99,7 +100,9 @@ impl EnvironmentPage {
     }
 
     fn edits_build_variables(&self) -> bool {
-        !self.current.artifacts.is_empty() && self.draft.edits.keys().any(notes::is_for_builds)
+        let is_for_builds =
+            |key: &Key| key.process.is_empty() && self.build_variables.contains(&key.name);
+        !self.current.artifacts.is_empty() && self.draft.edits.keys().any(is_for_builds)
     }
 
     /// Identifies the draft in the browser's storage.
@@ -192,8 +195,8 @@ async fn show(page: AppPage) -> View {
         draft.base = id(&current);
     }
 
-    let names =
-        built_release(&history, &current).map(|it| notes::changed_since_build(it, &current));
+    let build_variables = BuildVariables::load(api, &current).await;
+    let names = built_release(&history, &current).map(|it| build_variables.changed(it, &current));
     let names = names.filter(|it| !it.is_empty() && !history.entries.iter().any(Entry::is_busy));
     let outdated = names.zip(source.ok().flatten());
     let outdated = outdated.map(|(names, source)| Outdated { names, source: source.kind });
@@ -257,6 +260,7 @@ async fn show(page: AppPage) -> View {
         warning,
         unapplied,
         jobs_up,
+        build_variables,
         outdated,
         stale,
     })

@@ -2,23 +2,8 @@
 
 use controller_api::{Release, check_variable_name};
 
-use super::draft::{self, Key};
+use super::draft::Key;
 
-/// Frameworks copy the variables with these prefixes into the build. The others configure the build itself.
-const BUILD_PREFIXES: [&str; 12] = [
-    "EXPO_PUBLIC_",
-    "GATSBY_",
-    "NEXT_PUBLIC_",
-    "NG_APP_",
-    "PUBLIC_",
-    "REACT_APP_",
-    "VITE_",
-    "VUE_APP_",
-    "BUILDPACK_URL",
-    "DOCKERFILE",
-    "NPM_CONFIG_",
-    "PROJECT_PATH",
-];
 /// The characters of a value that a review shows.
 const MAX_SHOWN: usize = 500;
 
@@ -27,16 +12,6 @@ const MAX_SHOWN: usize = 500;
 pub struct Note {
     pub text: String,
     pub fix: Option<(&'static str, &'static str)>,
-}
-
-pub(super) fn is_for_builds(key: &Key) -> bool {
-    key.process.is_empty() && BUILD_PREFIXES.iter().any(|prefix| key.name.starts_with(prefix))
-}
-
-/// The build variables that have changed since the release that a build created.
-pub(super) fn changed_since_build(built: &Release, current: &Release) -> Vec<String> {
-    let changed = draft::difference(built, current).into_keys();
-    changed.filter(is_for_builds).map(|key| key.name).collect()
 }
 
 /// The warnings about a new literal value. `release` has all new values.
