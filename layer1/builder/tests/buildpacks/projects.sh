@@ -258,19 +258,6 @@ test_python_patch_releases_are_matched() {
   done
 }
 
-test_the_environment_has_no_paths_of_the_build() {
-  mv "$app" "$TMPDIR/real"
-  ln -s real "$app"
-  cd "$app"
-  site=.venv/lib/python3.13/site-packages
-  put "$site/shop.pth" "$TMPDIR/real/src" "$TMPDIR/real" "$TMPDIR/really"
-  put "$site/__editable___shop_finder.py" "MAPPING = {'shop': '$TMPDIR/real/shop'}"
-  put .venv/bin/shop "#!$TMPDIR/real/.venv/bin/python"
-  same "$(value 04-python relocate_venv)" ''
-  same "$(cat "$site"/* .venv/bin/shop | grep -F "$TMPDIR/real")" "$TMPDIR/really"
-  same "$(head -n 1 "$site/shop.pth")" "$app/src"
-}
-
 test_flask_gets_a_production_server() {
   put app.py 'from flask import Flask' 'app = Flask("a")'
   mkdir -p .venv/lib/python3.13/site-packages

@@ -128,21 +128,6 @@ needs_key() {
   grep -qsE 'git\+ssh://|ssh://|git@' requirements.txt pyproject.toml "${root:-.}/uv.lock" poetry.lock Pipfile Pipfile.lock
 }
 
-# During the build, /app and /runtimes are links. Tools resolve them and record paths that jobs do not have.
-relocate_venv() {
-  local path real link
-  for path in "$top" "$FLYNN_RUNTIMES"; do
-    real=$(readlink -f "$path")
-    [ "$real" != "$path" ] || continue
-    { grep -slIrF "$real" .venv/bin .venv/pyvenv.cfg .venv/lib/python*/site-packages/{*.pth,*.egg-link,*.dist-info,_*editable*.py} || true; } |
-      xargs -r -d '\n' sed -i -E "s,$real(/|\$|[\"']),$path\1,g"
-    while IFS= read -r link; do
-      ln -sfn "$path$(readlink "$link" | cut -c $((${#real} + 1))-)" "$link"
-    done < <(find .venv/bin -lname "$real/*")
-  done
-  rm -f .venv/lib/python*/site-packages/__pycache__/*editable*
-}
-
 write_profile() {
   mkdir -p .profile.d
   cat >.profile.d/python.sh <<PROFILE
