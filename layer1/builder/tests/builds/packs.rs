@@ -241,3 +241,28 @@ fn runtimes_are_downloaded_verified_and_renewed() {
 fn projects_are_understood() {
     run_suite("projects.sh");
 }
+
+#[test]
+fn node_apps_get_versions_and_start_commands() {
+    run_suite("nodejs.sh");
+}
+
+#[test]
+fn python_apps_get_start_commands() {
+    run_suite("python.sh");
+}
+
+#[test]
+fn rails_and_laravel_get_their_defaults() {
+    run_suite("rails_laravel.sh");
+}
+
+#[test]
+fn settings_of_other_tools_are_read() {
+    run_suite("settings.sh");
+}
+
+#[test]
+fn site_generators_are_detected() {
+    run_suite("sites.sh");
+}
