@@ -47,14 +47,18 @@ libraries_debian_find() {
 }
 
 libraries_debian_install() {
-  local all
+  local all libraries=/usr/lib/${arch_name[multiarch]} link
   debian_open "$stack_suite"
   all=$(missing_packages)
   # shellcheck disable=SC2086 # This is a list of packages.
   debian_unpack "$1" $all
-  rm -rf "$1"/usr/share/{doc,man,info,lintian,locale,icons} "$1/usr/lib/${arch_name[multiarch]}/gbm"
+  rm -rf "$1"/usr/share/{doc,man,info,lintian,locale,icons} "$1$libraries/gbm"
   find "$1" -name '*.a' -delete
   find "$1" -name '*.pc' -type f -exec sed -i -E "s,^([a-z_]+) *= */usr\b,\1=$place/usr," {} +
+  # The linker's names for libraries that the image already has.
+  find "$1$libraries" -maxdepth 1 -name '*.so' -xtype l ! -lname '/*' | while read -r link; do
+    ln -sfn "$libraries/$(readlink "$link")" "$link"
+  done
 }
 
 # The layer's directories come last, so that the app's own libraries take precedence.
