@@ -20,6 +20,8 @@ jobs:
       options: --privileged --cgroupns=host --volume /dev:/dev --volume /mnt:/var/tmp
     env:
       FLYNN_CACHE: /var/tmp/flynn
+      # The nightly run uses the newest project generators. A release's run has its caller's event, and uses the pinned ones.
+      FLYNN_TEST_NEWEST: ${{ github.event_name == 'schedule' }}
     steps:
       - uses: actions/checkout@v5
         with:

@@ -31,19 +31,15 @@ expect_text() {
   ! grep -E '/@vite/client|hmr-client|webpack-dev-server|livereload\.js' "$body" || fail "$1 comes from a development server"
 }
 
-# Usage: expect_page PATH TEXT. Also requests the first script, style sheet or SVG image of the app that the page refers to.
+# Usage: expect_page PATH TEXT. Also requests the first script or style sheet of the app that the page refers to.
 expect_page() {
-  local asset type
+  local asset type=javascript
   expect_text "$1" "$2"
-  asset=$(grep -oE "(src|href)=[\"']?[^\"' >]+\.(m?js|css|svg)([?][^\"' >]*)?[\"' >]" "$body" |
+  asset=$(grep -oE "(src|href)=[\"']?[^\"' >]+\.(m?js|css)([?][^\"' >]*)?[\"' >]" "$body" |
     sed -E "s/^[a-z]+=[\"']?//; s/.$//; s|^https://$domain||" | awk '!/^([a-z]+:|\/\/)/ && !found++') || true
   [ -n "$asset" ] || { head -c 4000 "$body" && fail "$1 refers to no asset of https://$domain"; }
   [[ $asset == /* ]] || asset=${1%/*}/$asset
-  case ${asset%%\?*} in
-    *.css) type=text/css ;;
-    *.svg) type=image/svg ;;
-    *) type=javascript ;;
-  esac
+  [[ ${asset%%\?*} != *.css ]] || type=text/css
   request "$asset"
   [[ $status == 200 && $content_type == *"$type"* ]] || fail "$asset has status $status and type $content_type"
   ! grep -qiE '^\s*<(!doctype )?html' <(head -n 1 "$body") || fail "$asset is an HTML page"

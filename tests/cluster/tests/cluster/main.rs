@@ -29,6 +29,7 @@ mod fences;
 mod firewall;
 mod floating_ip;
 mod forges;
+mod frameworks;
 mod full_disk;
 mod haproxy;
 mod healing;

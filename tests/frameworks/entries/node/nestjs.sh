@@ -1,3 +1,4 @@
+# `--no-observe` leaves out a module that sends telemetry from the running app.
 generate() { run_guide_section NestJS; }
 
 check() {
