@@ -53,7 +53,7 @@ expect_form() {
 
 expect_https_redirect() {
   request "$1"
-  grep -qiE "^location: (https://$domain)?/" "$headers" || fail "$1 has status $status and $(grep -i ^location "$headers" | tr -d '\r')"
+  grep -qi "^location: https://$domain/" "$headers" || fail "$1 has status $status and $(grep -i ^location "$headers" | tr -d '\r')"
 }
 
 # Usage: expect_row SQL VALUE. Polls, because a worker may write the row.

@@ -1,4 +1,5 @@
 # Spring Initializr is a web service, so this follows the tutorial "Developing Your First Spring Boot Application".
+# The redirect has an absolute URL, because a relative one would not show which scheme the app sees.
 generate() {
   local version
   version=$(pin spring-boot@latest)
@@ -20,13 +21,15 @@ XML
   write src/main/java/com/example/Demo.java <<'JAVA'
 package com.example;
 
+import org.springframework.web.servlet.support.ServletUriComponentsBuilder;
+
 @org.springframework.boot.autoconfigure.SpringBootApplication
 @org.springframework.stereotype.Controller
 public class Demo {
   public static void main(String[] args) { org.springframework.boot.SpringApplication.run(Demo.class, args); }
 
   @org.springframework.web.bind.annotation.GetMapping("/old")
-  String old() { return "redirect:/"; }
+  String old() { return "redirect:" + ServletUriComponentsBuilder.fromCurrentContextPath().path("/").toUriString(); }
 }
 JAVA
   write_page src/main/resources/static / 'Hello from Spring Boot'
