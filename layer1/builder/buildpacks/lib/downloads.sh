@@ -8,6 +8,8 @@ keep_downloads() {
     if [ ! -d "$HOME/.cache/$name" ] || [ -L "$HOME/.cache/$name" ] || is_for_development "${name#ms-}"; then continue; fi
     echo "Keeping ~/.cache/$name for jobs"
     mkdir -p "$top/.cache/$name"
+    # Hugging Face stores its credentials beside the models.
+    rm -f "$HOME/.cache/$name"/{token,stored_tokens}
     cp -a "$HOME/.cache/$name/." "$top/.cache/$name/"
     rm -r "$HOME/.cache/$name"
     # Later steps of the build find the files in the same place.

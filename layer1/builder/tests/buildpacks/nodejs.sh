@@ -41,9 +41,22 @@ test_version_managers_select_node() {
 test_dev_engines_select_the_package_manager() {
   put package.json '{"devEngines": {"packageManager": {"name": "pnpm", "version": "^12.1.0"}}, "scripts": {"start": "node ."}}'
   same "$(value 10-nodejs 'choose_manager; requested_manager pnpm')" $'pnpm\n^12.1.0'
-  same "$(web 10-nodejs)" 'pnpm start'
-  put package.json '{"devEngines": {"packageManager": [{"name": "pnpm"}, {"name": "npm"}]}, "scripts": {"start": "node ."}}'
-  same "$(web 10-nodejs)" 'npm start'
+  same "$(in_pack 10-nodejs refuses_npm)" 'status 0'
+  put pnpm-lock.yaml 'importers:' '  .:' '    packageManagerDependencies:' '      pnpm:' '        specifier: ^12.1.0' '        version: 12.2.0'
+  same "$(value 10-nodejs 'requested_manager pnpm')" 12.2.0
+  rm pnpm-lock.yaml
+  put package.json '{"devEngines": {"packageManager": [{"name": "pnpm"}, {"name": "npm"}]}}'
+  same "$(in_pack 10-nodejs refuses_npm)" 'status 1'
+  put package.json '{"devEngines": {"packageManager": {"name": "pnpm", "onFail": "warn"}}}'
+  same "$(in_pack 10-nodejs refuses_npm)" 'status 1'
+  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs choose_manager)" npm
+}
+
+test_a_workspace_root_precedes_version_managers() {
+  put package.json '{"engines": {"node": "24.x"}}'
+  put .tool-versions 'nodejs 20.11.0'
+  put member/package.json '{}'
+  same "$(value 10-nodejs 'cd member; requested_node')" 24.x
 }
 
 test_registry_queries_ignore_the_project_and_report_their_error() {
@@ -101,10 +114,15 @@ vite|"start": "vite preview --host"|dist/index.html|/runner/static dist index.ht
 @analogjs/platform|"start": "vite"|dist/analog/nitro.json dist/analog/server/index.mjs dist/client/index.html|node dist/analog/server/index.mjs
 @angular/core|"start": "ng serve"|dist/a/browser/index.html dist/a/server/server.mjs|node dist/a/server/server.mjs
 @tanstack/react-start|"dev": "vite dev"|dist/client/a.js dist/server/server.js|srvx serve --prod --entry dist/server/flynn.mjs --static ../client
-next|"start": "next start"|.next/BUILD_ID .next/standalone/server.js|node .next/standalone/server.js
+next|"start": "next start"|.next/BUILD_ID .next/standalone/server.js|node next-server.js
 next|"start": "prisma migrate deploy && next start"|.next/BUILD_ID .next/standalone/server.js|npm start
 @adonisjs/core|"start": "node bin/server.js"|build/bin/server.js|node build/bin/server.js
 express|"start": "webpack --config a.js && node app.js --stage dev"|dist/index.html|npm start
+react-scripts|"start": "react-scripts --openssl-legacy-provider start"|build/index.html|/runner/static build index.html
+vite|"start": "vite --mode production & json-server db.json"|dist/index.html|/runner/static dist index.html
+vite|"start": "npm run build && npm run dev -- --host", "dev": "vite src"|dist/index.html|/runner/static dist index.html
+@tanstack/react-start||server.js dist/client/a.js dist/server/server.js|node server.js
+express|"start": "npm run start"|app.js|npm start
 express|"start": "nodemon app.js"|app.js|npm start
 express|"build": "typedoc"|index.js docs/index.html|node index.js
 CASES
@@ -125,6 +143,17 @@ test_an_existing_app_keeps_its_start_command() {
   contains "$(cat "$TMPDIR/stderr")" 'runs a development server'
   build @angular/core '"start": "ng serve"' dist/a/browser/index.html dist/a/server/server.mjs
   same "$(old_web)" '/runner/static dist/a/browser index.html'
+  build @angular/core '"start": "ng serve", "start:prod": "a"' dist/a/server/server.mjs
+  same "$(old_web)" 'npm run start:prod'
+  build astro '"start": "astro dev --host"' dist/index.html
+  same "$(old_web)" 'npm start'
+  build webpack '"start": "webpack && node server.js"' dist/index.html
+  same "$(old_web)" '/runner/static dist index.html'
+  # A tool that is not pruned would become the start command.
+  put package.json '{"scripts": {"start": "nest start"}, "devDependencies": {"prisma": "1"}}'
+  put Procfile 'release: prisma migrate deploy'
+  local used='for name in development old-defaults start prune; do . "$here/lib/$name.sh"; done; used_development_packages'
+  same "$(value 10-nodejs "$used") [$(FLYNN_DEFAULTS=0.5 value 10-nodejs "$used")]" 'prisma []'
   build cron '"dev": "node ."' index.js docs/index.html
   same "$(old_web)" ''
 }
@@ -162,6 +191,9 @@ test_servers_are_prepared_for_the_router() {
   build next '' .next/standalone/server.js .next/standalone/public/traced .next/static/a.js public/{traced,logo.svg}
   same "$(in_pack 10-nodejs "$load; prepare_server")" 'status 0'
   same "$(cat .next/standalone/{public/logo.svg,.next/static/a.js})" $'{}\n{}'
+  put .next/standalone/node_modules/traced/index.js ''
+  put node_modules/unused/index.js ''
+  same "$(web 10-nodejs; ls next-server.js node_modules/*/*)" $'node next-server.js\nnext-server.js\nnode_modules/traced/index.js'
   build astro '' dist/server/entry.mjs
   put dist/server/chunks/a.mjs 'f({"allowedDomains":[],"a":1})' 'f({"allowedDomains": [{"hostname":"a"}]})'
   same "$(value 10-nodejs "$load; prepare_server; cat dist/server/chunks/a.mjs")" $'f({"allowedDomains":[{}],"a":1})\nf({"allowedDomains": [{"hostname":"a"}]})'
@@ -189,7 +221,7 @@ test_commands_keep_the_development_packages_that_they_use() {
   put lib/db.ts "import type { A } from 'typescript'" 'import {' '  Kysely' "} from 'kysely'"
   same "$(used)" kysely
   rm Procfile
-  put app.json '{"scripts": {"postdeploy": "npx prisma db seed"}}'
+  put app.json '{"scripts": {"postdeploy": "npx prisma db seed", "test": "tsc"}}'
   put prisma.config.ts 'import "dotenv/config"'
   same "$(used)" dotenv
 }
@@ -205,7 +237,7 @@ test_nothing_is_pruned_if_a_command_would_lose_a_package() {
 
 test_downloads_are_kept_for_jobs() {
   export HOME=$TMPDIR/home
-  build puppeteer '' node_modules/puppeteer/package.json "$HOME"/.cache/{puppeteer/chrome,ms-playwright/firefox,other/a}
+  build puppeteer '' node_modules/puppeteer/package.json "$HOME"/.cache/{puppeteer/chrome,ms-playwright/firefox,huggingface/token,other/a}
   put package.json '{"dependencies": {"puppeteer": "1"}, "devDependencies": {"@playwright/test": "1"}}'
   contains "$(in_pack 10-nodejs 'keep_downloads; keep_downloads')" 'status 0'
   same "$(find .cache -type f)" .cache/puppeteer/chrome

@@ -110,7 +110,8 @@ def main() -> None:
         usage.add_command(command, with_imports=kind == "release")
     app = read_object(Path("app.json"))
     cron = app.get("cron")
-    for entry in [*as_object(app.get("scripts")).values(), *(cron if isinstance(cron, list) else [])]:
+    scripts = as_object(app.get("scripts"))
+    for entry in [scripts.get("release", ""), scripts.get("postdeploy", ""), *(cron if isinstance(cron, list) else [])]:
         usage.add_command(str(as_object(entry).get("command", entry)), with_imports=True)
     for name in sorted(usage.used):
         print(name)

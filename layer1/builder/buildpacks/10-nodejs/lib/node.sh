@@ -6,14 +6,22 @@
 
 node_package=node-${arch_name[node]}
 
-# The Node.js range that the current directory requests, from package.json or else from a version manager's file.
-requested_node() {
+# The Node.js range of the current directory, from package.json or else from a version manager's file.
+declared_node() {
   local range file
   range=$(package .engines.node)
   for file in .nvmrc .node-version; do
     [ -n "$range" ] || range=$(grep -vE '^[[:space:]]*(#|$)' "$file" 2>/dev/null | head -n 1 | tr -d '[:space:]' || true)
   done
   [ -n "$range" ] || range=$(development_node)
+  echo "$range"
+}
+
+# The range that the app or its workspace requests.
+requested_node() {
+  local range
+  range=$(declared_node)
+  [ -n "$range" ] || [ "$root" = "$PWD" ] || range=$(cd "$root" && declared_node)
   [ -n "$range" ] || range=$(tool_version node nodejs)
   case ${range,,} in
     node | latest | current | stable) echo '*' ;;
@@ -55,7 +63,6 @@ semver_match() { "$here/lib/newest.cjs" --range "$1"; }
 install_node() {
   local range major='' sources=("node_official:$(host_of "$(node_mirror)")" node_conda:conda-forge)
   range=$(requested_node)
-  [ -n "$range" ] || [ "$root" = "$PWD" ] || range=$(cd "$root" && requested_node)
   if [ -z "$range" ]; then
     range=$(default_node)
     echo "package.json does not set engines.node; using $range"

@@ -24,5 +24,11 @@ dev_engines() {
     jq -r --arg kind "$1" '[.devEngines[$kind]?] | flatten[] | objects | "\(.name) \(.version // "")"' package.json
 }
 
+# Whether devEngines requires another package manager. If no entry matches, npm follows the last one's onFail.
+refuses_npm() {
+  may_have_key devEngines && jq -e '[.devEngines.packageManager?] | flatten | map(objects) |
+    length > 0 and all(.name != "npm") and (last.onFail | . != "warn" and . != "ignore")' package.json >/dev/null
+}
+
 # Prints the version that Volta pins for a tool.
 volta_version() { ! may_have_key volta || jq -r --arg name "$1" '.volta[$name]? // empty' package.json; }

@@ -22,7 +22,11 @@ prune() {
 # Prints the development dependencies that the app's processes and its release command use.
 used_development_packages() {
   local start=()
-  if ! has_procfile . && has_usable_start_script; then start=('npm start'); fi
+  if ! has_procfile . && has_old_defaults; then
+    ! starts_with_tool || return 0
+  elif ! has_procfile . && has_usable_start_script; then
+    start=('npm start')
+  fi
   /usr/bin/python3 -I "$here/lib/commands.py" "$root" "${start[@]}"
 }
 
@@ -63,7 +67,7 @@ remove_unused_modules() {
   if [[ $command = *' start' && $command != 'next start' ]] && ! has_script prestart; then command=$(script start); fi
   case $command in
     *[\;\&\|\\]*) return 0 ;;
-    'node .next/standalone/'*) output=.next/standalone ;;
+    'node next-server.js') output=.next/standalone ;;
     'node .output/server/index.mjs' | 'bun .output/server/index.mjs') output=.output ;;
     '/runner/static '*) read -r _ output _ <<<"$command" ;;
     *) return 0 ;;
@@ -75,6 +79,13 @@ remove_unused_modules() {
     link=$(realpath -m "$link")
     [[ $link != */node_modules/* || $link = "$(realpath "$output")"/* ]] || return 0
   done < <(find "$output" -type l -print0)
-  rm -rf node_modules
-  echo "Leaving out node_modules, which $output does not need. To keep it for 'flynn run', add a Procfile." >&2
+  if [ "$output" = .next/standalone ]; then
+    [ "$(next_standalone)" = "$output" ] || return 0
+    rm -rf node_modules
+    mv "$output/node_modules" .
+    rm -rf "$output"
+  else
+    rm -rf node_modules
+  fi
+  echo "Leaving out the packages that the web process does not load. To keep them for 'flynn run', add a Procfile." >&2
 }

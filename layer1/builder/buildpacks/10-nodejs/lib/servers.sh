@@ -3,11 +3,10 @@
 
 # Prints the command of the server that the build has created, or nothing.
 built_server() {
-  local standalone nitro angular
-  standalone=$(next_standalone)
+  local nitro angular
   nitro=$(nitro_output)
   angular=$(angular_server)
-  if [ -n "$standalone" ] && ! has_old_defaults; then printf 'node %q\n' "$standalone/server.js"
+  if [ -n "$(next_standalone)" ]; then echo 'node next-server.js'
   elif [ -f .next/BUILD_ID ] && depends_on next && [ "$(next_setting .config.output)" != export ]; then echo 'next start'
   elif [ -n "$nitro" ]; then printf '%s %q\n' "$(nitro_runtime "$nitro")" "$nitro/server/index.mjs"
   elif [ -f build/index.js ] && depends_on @sveltejs/kit; then echo 'node build'
@@ -49,20 +48,18 @@ nitro_runtime() {
   esac
 }
 
-# Prints the directory of Angular's server. Earlier builds of the app served only the files for the browser.
+# Prints the directory of Angular's server.
 angular_server() {
   local file
   for file in dist/*/server/server.mjs; do
-    [ -f "$file" ] || continue
-    if ! has_old_defaults || [ ! -f "${file%/server/*}/browser/index.html" ]; then echo "${file%/*}"; fi
-    return
+    if [ -f "$file" ]; then echo "${file%/*}"; return; fi
   done
 }
 
 # Prints the module that exports a Fetch API handler and needs a server, as TanStack Start builds it.
 fetch_handler() {
   local file
-  [ -d dist/client ] && grep -qE '"@tanstack/[a-z]+-start"' package.json || return 0
+  [ -d dist/client ] && [ ! -f server.js ] && [ ! -f server.ts ] && grep -qE '"@tanstack/[a-z]+-start"' package.json || return 0
   for file in dist/server/server.{js,mjs}; do
     if [ -f "$file" ]; then echo "$file"; return; fi
   done
@@ -72,6 +69,8 @@ fetch_handler() {
 prepare_server() {
   local standalone handler name
   standalone=$(next_standalone)
+  # This server changes to its own directory. Only in the app's directory do relative paths lead to its volumes.
+  if [ -n "$standalone" ] && ! has_old_defaults; then cp -n "$standalone/server.js" next-server.js; fi
   for name in public .next/static; do
     if [ -n "$standalone" ] && [ -d "$name" ]; then link_into "$name" "$standalone/$name"; fi
   done

@@ -2,60 +2,40 @@
 # The command that starts a Node.js app. Sourced in the app's directory.
 
 start_command() {
-  local command
-  if has_usable_start_script && ! is_outdated_by_build; then
-    echo "$(script_runner) start"
-    return
+  local command=
+  ! has_old_defaults || command=$(old_start_command)
+  if [ -z "$command" ] && has_usable_start_script && ! is_start_script_broken && ! prefers_standalone; then
+    command="$(script_runner) start"
   fi
-  command=$(built_server)
+  [ -n "$command" ] || command=$(built_server)
   [ -n "$command" ] || command=$(built_site)
   [ -n "$command" ] || command=$(declared_server)
-  if [ -z "$command" ]; then
-    has_procfile . || explain_missing_server
-  elif has_script start && ! has_procfile . && [ "$command" != "$(script_runner) start" ]; then
-    echo "Ignoring the start script ($(script start)) in favor of what the build has created" >&2
-  fi
+  if [ -z "$command" ] && has_old_defaults && has_script start && ! is_start_script_broken; then command="$(script_runner) start"; fi
+  has_procfile . || explain_start_command "$command"
   echo "$command"
 }
 
-# npm refuses to run the scripts of a project whose devEngines require another package manager.
-script_runner() {
-  local names
-  names=$(dev_engines packageManager | cut -d ' ' -f 1)
-  if [[ $'\n'$names$'\n' != *$'\nnpm\n'* && $names =~ ^(pnpm|yarn|bun) ]]; then echo "${BASH_REMATCH[1]}"; else echo npm; fi
-}
-
-# Whether there is a start script that is not a development server. An app that has been running one keeps it.
-has_usable_start_script() {
-  local program
-  has_script start || return 1
-  program=$(development_server start)
-  [ -n "$program" ] || return 0
-  has_old_defaults && ! "${is_before_pruning:-false}" && { [ -e "node_modules/.bin/$program" ] || [ -f .pnp.cjs ]; }
-}
-
-# Usage: development_server SCRIPT. Prints the program if the script, or the one that it calls, starts a development server.
-development_server() {
-  local text start='(^|[ ;&|])' end='($| )'
-  local tools='vite|parcel|webpack|webpack-dev-server|rspack|rsbuild|farm|web-dev-server|wds'
-  local commands='(ng|vue-cli-service|ember|nx|hexo|webpack) (serve|server|s)|(nest|react-scripts|craco|react-app-rewired|docusaurus|expo) start'
-  text=$(script "$1")
-  if [[ $text =~ ^(npm|pnpm|yarn|bun)( run)?\ ([A-Za-z0-9:_-]+)$ ]]; then text=$(script "${BASH_REMATCH[3]}"); fi
-  text=${text##*[;&]}
-  if [[ $text =~ $start($commands)$end ]] || [[ $text =~ $start(($tools)( (serve|preview))?)($|\ -|\ [^ ]+\.html) && $text != *--mode[\ =]production* ]] ||
-    [[ $text =~ $start(eleventy|stencil)\ .*--serve ]]; then
-    echo "${BASH_REMATCH[2]%% *}"
-  elif [[ $text =~ $start([a-z][a-z0-9-]*)\ (dev|develop)$end && ${BASH_REMATCH[2]} != @(run|npm|pnpm|yarn|bun|node|migrate) ]]; then
-    echo "${BASH_REMATCH[2]}"
+explain_start_command() {
+  if [ -z "$1" ]; then
+    explain_missing_server
+  elif [ "$1" != "$(script_runner) start" ]; then
+    ! has_script start || echo "Ignoring the start script ($(script start)) in favor of what the build has created" >&2
+  elif runs_development_server start; then
+    warn "The start script ($(script start)) runs a development server. Remove it, and the build's output is served instead."
   fi
 }
 
-# Whether the start script cannot run the build's output, or loads much more than the standalone server.
-is_outdated_by_build() {
-  if [ "$(script start)" = 'next start' ] && [ -n "$(next_standalone)" ] && ! has_old_defaults && ! has_script prestart; then return 0; fi
-  if [[ $(script start) = 'next start'* && $(next_setting .config.output) = export ]]; then return 0; fi
-  [ -n "$(missing_start_file)" ]
+# npm, unless bin/compile has found that the project's devEngines make npm refuse to run scripts.
+script_runner() { cat "${TMPDIR:-/tmp}/node-runner" 2>/dev/null || echo npm; }
+
+has_usable_start_script() { has_script start && ! runs_development_server start; }
+
+# Whether the start script cannot run the build's output.
+is_start_script_broken() {
+  [[ $(script start) = 'next start'* && $(next_setting .config.output) = export ]] || [ -n "$(missing_start_file)" ]
 }
+
+prefers_standalone() { [ "$(script start)" = 'next start' ] && [ -n "$(next_standalone)" ] && ! has_script prestart; }
 
 # Prints the file that the start script runs, if it does not exist.
 missing_start_file() {
@@ -75,7 +55,7 @@ declared_server() {
     # AdonisJS copies package.json to its output directory, and its start script is meant for that copy.
     printf 'node %q\n' "build/$missing"
   elif has_script start; then
-    ! has_old_defaults || echo "$(script_runner) start"
+    return 0
   elif { [ -f bun.lock ] || [ -f bun.lockb ]; } && [ -n "$(bun_entry)" ]; then
     printf 'bun run %q\n' "$(bun_entry)"
   elif [ -f server.js ]; then
@@ -119,7 +99,7 @@ explain_missing_server() {
   elif has_script start; then
     fail "the start script ($(script start)) runs a development server, and the build created neither a server nor a site:" \
       "$(has_script build && echo "add the framework's adapter for Node.js or for static sites" || echo 'add a build script'), or $procfile"
-  elif has_script dev; then
+  elif has_script dev && [ "${FLYNN_SELECTED:-}" != true ]; then
     fail 'package.json has no start script, and the build created neither a server nor a site:' \
       "add a start script that runs the production server, or $procfile"
   fi
