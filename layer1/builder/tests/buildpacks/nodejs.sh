@@ -232,7 +232,8 @@ test_nothing_is_pruned_if_a_command_would_lose_a_package() {
   for name in b tool driver; do put "node_modules/$name/package.json" '{}'; done
   contains "$("$packs/10-nodejs/lib/prune.cjs" . . b tool)" "commands use tool"
   same "$(echo node_modules/*)" 'node_modules/a node_modules/b node_modules/driver node_modules/tool'
-  same "$("$packs/10-nodejs/lib/prune.cjs" . . b)" '2 packages removed'
+  for name in b tool; do put "node_modules/.bin/$name" '#!/bin/sh' "  exec node  \"\$basedir/../$name/package.json\" \"\$@\""; done
+  same "$("$packs/10-nodejs/lib/prune.cjs" . . b; ls node_modules/.bin)" $'2 packages removed\nb'
 }
 
 test_downloads_are_kept_for_jobs() {

@@ -92,10 +92,17 @@ function sweepStore (store) {
   dangling(path.join(store, 'node_modules'))
 }
 
-// Removes dangling symbolic links.
+// pnpm's commands are scripts that name their target.
+function isStaleScript (place) {
+  if (!fs.lstatSync(place).isFile()) return false
+  const target = /^ *exec .*"\$basedir\w*\/(\.\.\/[^"]+)" "\$@"/m.exec(fs.readFileSync(place, 'latin1'))
+  return Boolean(target) && !fs.existsSync(path.join(path.dirname(place), target[1]))
+}
+
+// Removes dangling symbolic links, and the commands of removed packages.
 function dangling (directory) {
   const names = path.basename(directory) === '.bin' ? entries(directory) : packages(directory)
-  names.map(name => path.join(directory, name)).filter(place => !real(place)).forEach(place => fs.unlinkSync(place))
+  names.map(name => path.join(directory, name)).filter(place => !real(place) || isStaleScript(place)).forEach(place => fs.unlinkSync(place))
 }
 
 let removed = 0
