@@ -35,8 +35,8 @@ expect_text() {
 expect_page() {
   local asset type=javascript
   expect_text "$1" "$2"
-  asset=$(grep -oE "(src|href)=[\"']?[^\"' >]+\.(m?js|css)([?][^\"' >]*)?[\"' >]" "$body" |
-    sed -E "s/^[a-z]+=[\"']?//; s/.$//; s|^https://$domain||" | awk '!/^([a-z]+:|\/\/)/ && !found++') || true
+  asset=$(grep -oE "(src=|href=|import\()[\"']?[^\"' >]+\.(m?js|css)([?][^\"' >]*)?[\"' >]" "$body" |
+    sed -E "s/^[a-z]+[=(][\"']?//; s/.$//; s|^https://$domain||" | awk '!/^([a-z]+:|\/\/)/ && !found++') || true
   [ -n "$asset" ] || { head -c 4000 "$body" && fail "$1 refers to no asset of https://$domain"; }
   [[ $asset == /* ]] || asset=${1%/*}/$asset
   [[ ${asset%%\?*} != *.css ]] || type=text/css

@@ -12,7 +12,7 @@ use crate::error::BuildError;
 use crate::process::Program;
 
 /// Files of git that are not part of a source.
-const GIT_FILES: [&str; 4] = [".git", ".gitattributes", ".gitignore", ".gitmodules"];
+const GIT_FILES: [&str; 3] = [".git", ".gitattributes", ".gitmodules"];
 /// How many bytes of git's output are shown when it fails.
 const OUTPUT_TAIL: usize = 2000;
 /// In a Dockerfile build, `HOME` is not the home directory that ssh looks up.

@@ -12,8 +12,8 @@ use crate::tree;
 /// Where the builder looks for the app's environment.
 const ENV_DIR: &str = ".ENV_DIR_bdca46b87df0537eaefe79bb632d37709ff1df18/";
 
-/// What tar knows as files of version control.
-const VCS: [&str; 22] = [
+/// The files of version control. `.gitignore` is not among them, because build tools such as Tailwind read it.
+const VCS: [&str; 21] = [
     ".arch-ids",
     ".bzr",
     ".bzrignore",
@@ -21,7 +21,6 @@ const VCS: [&str; 22] = [
     ".cvsignore",
     ".git",
     ".gitattributes",
-    ".gitignore",
     ".gitmodules",
     ".hg",
     ".hgignore",
@@ -211,7 +210,7 @@ mod tests {
         let env = [("FOO", "bar"), ("../x", "no"), ("", "no")];
         let names: Vec<_> =
             sent(source, &env).await.unwrap().into_iter().map(|(name, _)| name).collect();
-        assert_eq!(names, ["Procfile", "a/", "a/b", &format!("{ENV_DIR}FOO")]);
+        assert_eq!(names, [".gitignore", "Procfile", "a/", "a/b", &format!("{ENV_DIR}FOO")]);
     }
 
     #[tokio::test]

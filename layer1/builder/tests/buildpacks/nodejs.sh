@@ -135,6 +135,13 @@ test_an_exported_next_app_is_a_static_site() {
   same "$(old_web)" '/runner/static out'
 }
 
+test_react_router_in_spa_mode_is_a_static_site() {
+  build @react-router/serve '"start": "react-router-serve ./build/server/index.js"' build/client/index.html
+  put build/server/index.js 'var isSpaMode = true;'
+  same "$(web 10-nodejs)" '/runner/static build/client index.html'
+  same "$(old_web)" 'npm start'
+}
+
 test_an_existing_app_keeps_its_start_command() {
   build next '"start": "next start"' .next/BUILD_ID .next/standalone/server.js node_modules/next/a
   same "$(old_web) $(ls node_modules)" 'npm start next'

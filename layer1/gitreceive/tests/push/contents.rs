@@ -66,6 +66,8 @@ async fn five_thousand_odd_files_arrive_as_they_are() {
     let mut want = odd_tree(&work, 5000);
     want.insert(b"Procfile".to_vec(), entry(0o644, None, b"web: run\n".to_vec()));
     work.write(".gitignore", "x");
+    want.insert(b".gitignore".to_vec(), entry(0o644, None, b"x".to_vec()));
+    work.write(".hgignore", "x");
     work.commit("odd").await;
     let time: u64 = work.git(&["show", "-s", "--format=%ct"]).await.parse().unwrap();
     work.push_ok(&world.url(), &["master"]).await;

@@ -11,12 +11,16 @@ built_server() {
   elif [ -n "$nitro" ]; then printf '%s %q\n' "$(nitro_runtime "$nitro")" "$nitro/server/index.mjs"
   elif [ -f build/index.js ] && depends_on @sveltejs/kit; then echo 'node build'
   elif [ -f dist/server/entry.mjs ] && depends_on astro; then echo 'node dist/server/entry.mjs'
+  elif is_spa_mode && ! has_old_defaults; then return 0
   elif [ -f build/server/index.js ] && depends_on @react-router/serve; then echo 'react-router-serve build/server/index.js'
   elif [ -f build/server/index.js ] && depends_on @remix-run/serve; then echo 'remix-serve build/server/index.js'
   elif [ -n "$angular" ]; then printf 'node %q\n' "$angular/server.mjs"
   elif [ -n "$(fetch_handler)" ]; then echo 'srvx serve --prod --entry dist/server/flynn.mjs --static ../client'
   fi
 }
+
+# In SPA mode, React Router builds a server only to render index.html.
+is_spa_mode() { grep -qsE '^(const|var) isSpaMode = true' build/server/index.js; }
 
 next_setting() { [ ! -f .next/required-server-files.json ] || jq -r "$1 // empty" .next/required-server-files.json; }
 

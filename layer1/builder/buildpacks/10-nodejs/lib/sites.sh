@@ -49,7 +49,7 @@ created_sites() {
     -o -type d -exec test -f '{}/index.html' \; -printf '%P\n' -prune | sort |
     while IFS= read -r directory; do
       # A page beside a server's directory is that server's template.
-      [ ! -d "$directory/../server" ] || [ "${directory%/*}" = "$directory" ] || ! has_new_scripts "$directory/../server" "$1" || continue
+      if [[ $directory = */* && -d $directory/../server ]] && has_new_scripts "$directory/../server" "$1" && ! is_spa_mode; then continue; fi
       [ -n "$(find "./$directory" -type f ! -cnewer "$1" -print -quit)" ] || echo "$directory"
     done
 }

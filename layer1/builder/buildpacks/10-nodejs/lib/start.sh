@@ -4,7 +4,7 @@
 start_command() {
   local command=
   ! has_old_defaults || command=$(old_start_command)
-  if [ -z "$command" ] && has_usable_start_script && ! is_start_script_broken && ! prefers_standalone; then
+  if [ -z "$command" ] && has_usable_start_script && ! is_start_script_broken && ! is_start_script_outdated; then
     command="$(script_runner) start"
   fi
   [ -n "$command" ] || command=$(built_server)
@@ -35,7 +35,15 @@ is_start_script_broken() {
   [[ $(script start) = 'next start'* && $(next_setting .config.output) = export ]] || [ -n "$(missing_start_file)" ]
 }
 
-prefers_standalone() { [ "$(script start)" = 'next start' ] && [ -n "$(next_standalone)" ] && ! has_script prestart; }
+# Whether the start script is still the template's, although the project is configured for another kind of output.
+is_start_script_outdated() {
+  ! has_script prestart || return 1
+  case $(script start) in
+    'next start') [ -n "$(next_standalone)" ] ;;
+    react-router-serve\ * | remix-serve\ *) is_spa_mode ;;
+    *) return 1 ;;
+  esac
+}
 
 # Prints the file that the start script runs, if it does not exist.
 missing_start_file() {
