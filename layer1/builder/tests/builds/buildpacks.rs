@@ -178,7 +178,8 @@ async fn the_platforms_ssh_key_can_be_used_but_not_read() {
     let secret = fs::read_to_string(&key).unwrap();
     fixture.set("SSH_CLIENT_KEY", secret.trim_end());
     fixture.set("SSH_CLIENT_HOSTS", "git.example ssh-ed25519 AAAA");
-    let compile = "ssh-add -l; cat ~/.ssh/known_hosts; grep -rl PRIVATE ~ $1; ssh-add -D; ssh-add -l; true";
+    let compile =
+        "ssh-add -l; cat ~/.ssh/known_hosts; grep -rl PRIVATE ~ $1; ssh-add -D; ssh-add -l; true";
     fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", compile)]);
     let done = fixture.build(&[("a", "")]).await.ok();
     assert!(done.out.contains("platform (ED25519)"), "{}{}", done.out, done.err);
