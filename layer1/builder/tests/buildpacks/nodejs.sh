@@ -123,6 +123,7 @@ vite|"start": "vite --mode production & json-server db.json"|dist/index.html|/ru
 vite|"start": "npm run build && npm run dev -- --host", "dev": "vite src"|dist/index.html|/runner/static dist index.html
 @tanstack/react-start||server.js dist/client/a.js dist/server/server.js|node server.js
 express|"start": "npm run start"|app.js|npm start
+vite|"start": "vite --mode ssr", "serve": "node server/entry.node"|server/entry.node.js dist/404.html|node server/entry.node.js
 express|"start": "nodemon app.js"|app.js|npm start
 express|"build": "typedoc"|index.js docs/index.html|node index.js
 CASES
@@ -214,9 +215,10 @@ test_servers_are_prepared_for_the_router() {
 used() { python3 -I "$packs/10-nodejs/lib/commands.py" . "$@" | paste -sd ' '; }
 
 test_commands_keep_the_development_packages_that_they_use() {
-  put package.json '{"devDependencies": {"drizzle-kit": "1", "typescript": "1", "dotenv": "1", "kysely": "1", "@types/pg": "1"},' \
+  put package.json '{"devDependencies": {"drizzle-kit": "1", "typescript": "1", "dotenv": "1", "kysely": "1", "@types/node": "1", "@tsconfig/node": "1"},' \
     '"dependencies": {"prisma": "1"}, "scripts": {"db:push": "drizzle-kit push", "start": "node server.js", "loop": "yarn loop"}}'
   put node_modules/typescript/package.json '{"bin": {"tsc": "a"}}'
+  put node_modules/@tsconfig/node/package.json '{"name": "@tsconfig/node"}'
   put server.js 'if (development) require("typescript")'
   same "$(used 'npm start')" ''
   same "$(used 'tsc && node -r dotenv/config .' 'npm run loop')" 'dotenv typescript'

@@ -110,10 +110,11 @@ test_django_settings_are_checked() {
   mkdir bin
   ln -s /usr/bin/python3 bin/python
   put manage.py 'print("migrating", ("DJANGO_SETTINGS_MODULE", "settings"))'
-  put settings.py 'DEBUG = True' 'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "data/db"}}'
+  put settings.py 'DEBUG = True' 'SECRET_KEY = "django-insecure-a"' 'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "data/db"}}'
   check='PATH=$PWD/bin:$PATH; find_app; check_django_settings'
   output=$(FLYNN_VOLUMES=$app/data in_python "$check")
   contains "$output" 'DEBUG is True in settings'
+  contains "$output" 'SECRET_KEY in settings is the one for development'
   lacks "$output" SQLite
   lacks "$output" ALLOWED_HOSTS
   output=$(FLYNN_VOLUMES=$app/media in_python "$check")

@@ -16,6 +16,10 @@ use super::{Push, ReceiveError, StageContext, deploy, phase, reasons, release, u
 use crate::outage;
 use crate::terminal::Terminal;
 
+/// An app that a buildpack has built cannot select its port.
+const PORT_HINT: &str =
+    "change the server to listen on 0.0.0.0 and on the port in the variable PORT, then push again";
+
 /// How long other deployments of the app are waited for.
 const TIMEOUT: Duration = Duration::from_secs(1800);
 /// How long that needs no word.
@@ -250,9 +254,8 @@ async fn follow(
     if let Err(failure) = deploy::follow(context, deployment, terminal).await? {
         let is_web = failure.process_type == WEB || counts.keys().eq([WEB]);
         let (reason, failure) = deploy::explain(context, &made.release, failure, terminal).await;
-        if let Some(hint) =
-            registry_api::port_hint(&reason).filter(|_| context.method != Method::Buildpack)
-        {
+        if let Some(for_images) = registry_api::port_hint(&reason) {
+            let hint = if context.method == Method::Buildpack { PORT_HINT } else { for_images };
             terminal.print_line(&format!("hint: {hint}")).await;
         }
         print_kept_hint(context, made, terminal).await;

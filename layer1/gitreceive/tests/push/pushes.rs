@@ -237,6 +237,9 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
     assert!(told(&said).windows(2).any(|two| two == lines), "{said}");
     assert!(said.contains("Cannot find module 'express'"), "{said}");
     assert!(said.contains("`flynn -a demo redeploy`"), "{said}");
+    plan(&|plan| plan.deploy_error = Some("web job failed to start: listens on [::]:3000"));
+    rejected("hint: change the server to listen on 0.0.0.0 and on the port in the variable PORT")
+        .await;
     let env = json!({"FLYNN_STACK": "x"});
     world.controller.state().releases.push(json!({"id": RUNNER, "env": env}));
     rejected("ERROR: Unknown FLYNN_STACK: \"x\"").await;

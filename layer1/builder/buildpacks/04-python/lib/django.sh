@@ -51,6 +51,9 @@ check_django_settings() {
   if grep -qx debug <<<"$facts"; then
     warn "DEBUG is True in $settings, so error pages show code and settings to every visitor: set DEBUG = False"
   fi
+  if grep -qx generated-key <<<"$facts"; then
+    warn "SECRET_KEY in $settings is the one for development, and whoever can read the repository can forge sessions: read it from a variable"
+  fi
   if grep -qx no-hosts <<<"$facts" && ! uses_flynn_django; then
     warn "ALLOWED_HOSTS is empty in $settings, so Django rejects requests for the app's domains: set ALLOWED_HOSTS = [\"*\"]"
   fi

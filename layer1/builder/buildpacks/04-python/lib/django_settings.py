@@ -8,6 +8,8 @@ settings = importlib.import_module(os.environ["DJANGO_SETTINGS_MODULE"])
 print()
 if getattr(settings, "DEBUG", False):
     print("debug")
+if str(getattr(settings, "SECRET_KEY", "")).startswith("django-insecure-"):
+    print("generated-key")
 if not getattr(settings, "ALLOWED_HOSTS", None):
     print("no-hosts")
 database = getattr(settings, "DATABASES", {}).get("default", {})

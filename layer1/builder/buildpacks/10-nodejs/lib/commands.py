@@ -51,7 +51,8 @@ class Usage:
         self.programs: dict[str, str] = {}
         for name in self.development:
             installed = (read_object(base / "node_modules" / name / "package.json") for base in (Path(), root))
-            programs = next(filter(None, installed), {}).get("bin", name)
+            # With Plug'n'Play, the manifest is in an archive, and the command is assumed to have the package's name.
+            programs = next(filter(None, installed), {} if name.startswith("@types/") else {"bin": name}).get("bin")
             for program in [name.split("/")[-1]] if isinstance(programs, str) else as_object(programs):
                 self.programs[program] = name
         self.used: set[str] = set()

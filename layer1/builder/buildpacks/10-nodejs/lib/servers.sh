@@ -113,7 +113,9 @@ server_variables() {
   for name in astro nuxt @adonisjs/core; do
     if depends_on "$name"; then echo 'HOST 0.0.0.0'; fi
   done
-  if depends_on @sveltejs/kit; then echo 'PROTOCOL_HEADER x-forwarded-proto'; fi
+  for name in @sveltejs/kit @builder.io/qwik-city @qwik.dev/router; do
+    if depends_on "$name"; then echo 'PROTOCOL_HEADER x-forwarded-proto'; fi
+  done
   angular=$(angular_server)
   [ -n "$angular" ] || return 0
   echo 'NG_TRUST_PROXY_HEADERS x-forwarded-for,x-forwarded-port,x-forwarded-prefix,x-forwarded-proto'

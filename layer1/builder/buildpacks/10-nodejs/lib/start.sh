@@ -8,6 +8,7 @@ start_command() {
     command="$(script_runner) start"
   fi
   [ -n "$command" ] || command=$(built_server)
+  [ -n "$command" ] || command=$(serve_script)
   [ -n "$command" ] || command=$(built_site)
   [ -n "$command" ] || command=$(declared_server)
   if [ -z "$command" ] && has_old_defaults && has_script start && ! is_start_script_broken; then command="$(script_runner) start"; fi
@@ -51,6 +52,15 @@ missing_start_file() {
   if ! has_script prestart && [[ $(script start) =~ $pattern ]] && [[ ${BASH_REMATCH[2]} != /* ]] && [ ! -e "${BASH_REMATCH[2]}" ]; then
     echo "${BASH_REMATCH[2]}"
   fi
+}
+
+# Qwik's adapters leave the start script alone, and add this one for the server that they build.
+serve_script() {
+  local file
+  [[ $(script serve) =~ ^node\ ([A-Za-z0-9_./-]+)$ ]] || return 0
+  for file in "${BASH_REMATCH[1]}"{,.js}; do
+    if [ -f "$file" ] && has_new_scripts "$file" "${TMPDIR:-/tmp}/node-build-started"; then echo "node $file"; return; fi
+  done
 }
 
 # The command for an app without a framework's output.
