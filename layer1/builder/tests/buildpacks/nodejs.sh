@@ -160,7 +160,7 @@ test_an_existing_app_keeps_its_start_command() {
   # A tool that is not pruned would become the start command.
   put package.json '{"scripts": {"start": "nest start"}, "devDependencies": {"prisma": "1"}}'
   put Procfile 'release: prisma migrate deploy'
-  local used='for name in development old-defaults start prune; do . "$here/lib/$name.sh"; done; used_development_packages'
+  local used='for name in servers sites development old-defaults start prune; do . "$here/lib/$name.sh"; done; used_development_packages'
   same "$(value 10-nodejs "$used") [$(FLYNN_DEFAULTS=0.5 value 10-nodejs "$used")]" 'prisma []'
   build cron '"dev": "node ."' index.js docs/index.html
   same "$(old_web)" ''
@@ -222,6 +222,11 @@ test_commands_keep_the_development_packages_that_they_use() {
   put server.js 'if (development) require("typescript")'
   same "$(used 'npm start')" ''
   same "$(used 'tsc && node -r dotenv/config .' 'npm run loop')" 'dotenv typescript'
+  put build/entry.js 'import"./chunk.js";export default 1'
+  put build/chunk.js 'import a from"node:fs";import{b as c}from"kysely";await import("typescript")'
+  same "$(used 'node build/entry.js')" kysely
+  put build/node_modules/kysely/index.js ''
+  same "$(used 'node build/entry.js')" ''
   put Procfile 'release: pnpm run --silent db:push'
   same "$(used)" drizzle-kit
   put Procfile 'release: ./release'

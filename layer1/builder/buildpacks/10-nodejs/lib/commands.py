@@ -12,7 +12,8 @@ from typing import Any
 MAX_FILE_SIZE = 1 << 20
 WORD = re.compile(r"[\w@./:+-]+")
 SCRIPT_CALL = re.compile(r"(?:\b(?:npm|pnpm|yarn|bun)(?: +-\S+)*(?: +run)?|\bnode +--run)(?: +-\S+)* +([\w:.-]+)")
-IMPORT = re.compile(r"""^\s*(?:import|export)\s+(?!type\b)(?:[^'";]*?\bfrom\s*)?['"]([^'"]+)|\b(?:require|import)\(\s*['"]([^'"]+)""", re.MULTILINE)
+STATIC_IMPORT = re.compile(r"""(?:^|;)\s*(?:import|export)\b(?!\s+type\b)(?:[^'";()=]*?\bfrom)?\s*['"]([^'"\n]+)""", re.MULTILINE)
+DYNAMIC_IMPORT = re.compile(r"""\b(?:require|import)\(\s*['"]([^'"\n]+)""")
 EXTENSIONS = (".js", ".mjs", ".cjs", ".ts", ".mts", ".cts")
 
 
@@ -39,6 +40,11 @@ def package_name(specifier: str) -> str:
     return "/".join(specifier.split("/")[: 2 if specifier.startswith("@") else 1])
 
 
+def is_bundled(package: str, file: Path) -> bool:
+    """Whether the build has copied the package next to its output, as Nitro does."""
+    return any((directory / "node_modules" / package).exists() for directory in file.parents[:-1])
+
+
 class Usage:
     """Collects the development dependencies that commands run, and that their files import."""
 
@@ -58,62 +64,63 @@ class Usage:
         self.used: set[str] = set()
         self.visited: set[tuple[object, bool]] = set()
 
-    def is_new(self, item: object, with_imports: bool) -> bool:
-        is_new = (item, with_imports) not in self.visited
-        self.visited.add((item, with_imports))
+    def is_new(self, item: object, is_one_off: bool) -> bool:
+        is_new = (item, is_one_off) not in self.visited
+        self.visited.add((item, is_one_off))
         return is_new
 
-    def add_command(self, command: str, with_imports: bool) -> None:
+    def add_command(self, command: str, is_one_off: bool) -> None:
         for name in SCRIPT_CALL.findall(command):
             for script in (f"pre{name}", name, f"post{name}"):
-                if self.is_new(script, with_imports):
-                    self.add_command(str(self.scripts.get(script, "")), with_imports)
+                if self.is_new(script, is_one_off):
+                    self.add_command(str(self.scripts.get(script, "")), is_one_off)
         for word in WORD.findall(command):
-            self.add_word(word, with_imports)
+            self.add_word(word, is_one_off)
 
-    def add_word(self, word: str, with_imports: bool) -> None:
+    def add_word(self, word: str, is_one_off: bool) -> None:
         program = word.removeprefix("./").removeprefix("node_modules/.bin/")
         package = package_name(program.removeprefix("node_modules/"))
         if program in self.programs:
             self.used.add(self.programs[program])
         elif package in self.development and not Path(package).exists():
             self.used.add(package)
-        if with_imports:
+        self.add_module(Path(word), is_one_off)
+        if is_one_off:
             # Tools read a configuration such as prisma.config.ts or knexfile.js.
             tool = program.removesuffix("-kit")
-            for name in (word, f"{tool}.config", f"{tool}file"):
-                self.add_module(Path(name))
+            for name in (f"{tool}.config", f"{tool}file"):
+                self.add_module(Path(name), is_one_off)
         file = Path(word)
-        if not file.is_absolute() and read_text(file).partition("\n")[0].rstrip().endswith("sh") and self.is_new(file.resolve(), with_imports):
-            self.add_command(re.sub(r"(?m)^\s*#.*", "", read_text(file)), with_imports)
+        if not file.is_absolute() and read_text(file).partition("\n")[0].rstrip().endswith("sh") and self.is_new(file.resolve(), is_one_off):
+            self.add_command(re.sub(r"(?m)^\s*#.*", "", read_text(file)), is_one_off)
 
-    def add_module(self, path: Path) -> None:
+    def add_module(self, path: Path, is_one_off: bool) -> None:
         # TypeScript imports name.ts as name.js.
         stem = str(path.with_suffix("")) if path.suffix in EXTENSIONS else str(path)
         candidates = [Path(f"{stem}{end}{extension}") for end in ("", "/index") for extension in EXTENSIONS]
         for file in candidates:
             text = read_text(file)
-            if not text or not self.is_new(file.resolve(), True):
+            if not text or not self.is_new(file.resolve(), is_one_off):
                 continue
-            for specifier in map("".join, IMPORT.findall(text)):
+            # Servers often load development tools conditionally, so only their static imports count.
+            for specifier in STATIC_IMPORT.findall(text) + (DYNAMIC_IMPORT.findall(text) if is_one_off else []):
                 if specifier.startswith("."):
-                    self.add_module(file.parent / specifier)
-                elif package_name(specifier) in self.development:
+                    self.add_module(file.parent / specifier, is_one_off)
+                elif package_name(specifier) in self.development and not is_bundled(package_name(specifier), file):
                     self.used.add(package_name(specifier))
 
 
 def main() -> None:
     usage = Usage(Path(sys.argv[1]))
-    # Servers often import development tools conditionally, so only the imports of one-off commands count.
     for command in sys.argv[2:]:
-        usage.add_command(command, with_imports=False)
+        usage.add_command(command, is_one_off=False)
     for kind, command in re.findall(r"(?m)^\s*([\w-]+)\s*:(.*)", read_text(Path("Procfile"))):
-        usage.add_command(command, with_imports=kind == "release")
+        usage.add_command(command, is_one_off=kind == "release")
     app = read_object(Path("app.json"))
     cron = app.get("cron")
     scripts = as_object(app.get("scripts"))
     for entry in [scripts.get("release", ""), scripts.get("postdeploy", ""), *(cron if isinstance(cron, list) else [])]:
-        usage.add_command(str(as_object(entry).get("command", entry)), with_imports=True)
+        usage.add_command(str(as_object(entry).get("command", entry)), is_one_off=True)
     for name in sorted(usage.used):
         print(name)
 

@@ -24,8 +24,9 @@ used_development_packages() {
   local start=()
   if ! has_procfile . && has_old_defaults; then
     ! starts_with_tool || return 0
-  elif ! has_procfile . && has_usable_start_script; then
-    start=('npm start')
+  elif ! has_procfile .; then
+    # bin/release reports a missing command.
+    start=("$(start_command 2>/dev/null || true)")
   fi
   /usr/bin/python3 -I "$here/lib/commands.py" "$root" "${start[@]}"
 }
