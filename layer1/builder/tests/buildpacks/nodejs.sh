@@ -232,6 +232,7 @@ test_commands_keep_the_development_packages_that_they_use() {
   put Procfile 'release: ./release'
   put release '#!/bin/sh' '# no tsc' 'node db/migrate.js'
   put db/migrate.js 'import { a } from "../lib/db.js"'
+  put node_modules/kysely/package.json '{}'
   put lib/db.ts "import type { A } from 'typescript'" 'import {' '  Kysely' "} from 'kysely'"
   same "$(used)" kysely
   rm Procfile

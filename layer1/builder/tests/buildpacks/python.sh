@@ -105,6 +105,15 @@ test_django_gets_a_production_server() {
   contains "$(start)" 'development server'
 }
 
+test_an_existing_django_app_keeps_gunicorn() {
+  put manage.py 'os.environ.setdefault("DJANGO_SETTINGS_MODULE", f"shop.{name}")'
+  put shop/wsgi.py ''
+  put shop/asgi.py ''
+  install -D /dev/null .venv/bin/daphne
+  contains "$(start)" daphne
+  contains "$(FLYNN_DEFAULTS=0.5 start)" gunicorn
+}
+
 test_django_settings_are_checked() {
   add_package django-6.0
   mkdir bin
@@ -167,6 +176,14 @@ test_sites_are_built() {
   contains "$(in_python "$build")" "add the line 'mkdocs' to requirements.txt"
   add_package mkdocs-1.6
   contains "$(in_python "$build")" '/runner/static public'
+  lacks "$(FLYNN_DEFAULTS=0.5 in_python "$build")" /runner/static
+  placeholder main.py
+  contains "$(in_python "$build")" '/runner/static public'
+  put main.py 'import bot' 'bot.run()'
+  same "$(in_python "$build")" 'python main.py'
+  rm main.py
+  put app.py 'from flask import Flask' 'def create_app(config):' '    return Flask("a")'
+  lacks "$(in_python "$build")" /runner/static
   put app.py 'from flask import Flask' 'app = Flask("a")'
   lacks "$(in_python "$build")" /runner/static
   put go.mod 'module a'

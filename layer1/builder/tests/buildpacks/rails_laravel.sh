@@ -114,6 +114,9 @@ test_thruster_listens_on_the_jobs_port() {
   same "$(port PORT=8080)" 8080
   same "$(port PORT=8080 HTTP_PORT=81)" 81
   same "$(port PORT=3000)" ''
+  put Procfile 'web: bin/thrust bin/rails server -p ${PORT:-3000}'
+  value 02-ruby 'ruby_bin=/usr/bin; write_profile'
+  same "$(port PORT=8080)" ''
 }
 
 run_tests "$@"

@@ -55,10 +55,13 @@ test_java_frameworks_trust_the_router() {
   same "$(java_variable SERVER_FORWARD_HEADERS_STRATEGY SERVER_FORWARD_HEADERS_STRATEGY=none)" none
   proxies=$(java_variable SERVER_TOMCAT_REMOTEIP_INTERNAL_PROXIES)
   same "$(printf '%s\n' 10.57.0.1 172.28.0.1 198.19.0.1 100.100.0.1 198.51.100.1 | grep -cxP "$proxies")" 4
+  put src/main/A.java 'request.getHeader("X-Forwarded-For")'
+  same "$(FLYNN_DEFAULTS=0.5 java_variable SERVER_FORWARD_HEADERS_STRATEGY)" ''
   put src/main/resources/application.yml 'server:' '  forward-headers-strategy: framework'
   same "$(java_variable SERVER_FORWARD_HEADERS_STRATEGY)" ''
   put pom.xml io.quarkus io.micronaut
   same "$(java_variable 'QUARKUS_HTTP_PORT MICRONAUT_SERVER_PORT QUARKUS_HTTP_PROXY_PROXY_ADDRESS_FORWARDING' PORT=80)" $'80\n80\ntrue'
+  same "$(java_variable QUARKUS_HTTP_PORT)" ''
 }
 
 sqlite_warnings() {

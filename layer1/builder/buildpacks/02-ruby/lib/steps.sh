@@ -172,8 +172,8 @@ export BUNDLE_WITHOUT="\${BUNDLE_WITHOUT:-development:test}" BUNDLE_APP_CONFIG=/
 export RACK_ENV="\${RACK_ENV:-production}" RAILS_ENV="\${RAILS_ENV:-production}"
 export RAILS_SERVE_STATIC_FILES="\${RAILS_SERVE_STATIC_FILES:-enabled}" RAILS_LOG_TO_STDOUT="\${RAILS_LOG_TO_STDOUT:-enabled}"
 PROFILE
-  # Thruster listens on port 80 by default, and passes 3000 to the server as its PORT.
-  if [[ $(web_command .) = *thrust* ]]; then
+  # Thruster listens on port 80 by default, and passes 3000 to the server as its PORT. A command may use that port itself.
+  if [[ $(web_command .) = *thrust* && $(web_command .) != *'$'?('{')PORT* ]] && ! has_old_defaults; then
     echo '[ "${PORT:-3000}" = 3000 ] || export HTTP_PORT="${HTTP_PORT:-$PORT}"' >>.profile.d/ruby.sh
   fi
 }

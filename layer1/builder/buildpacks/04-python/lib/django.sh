@@ -16,7 +16,11 @@ django_package() {
   echo "$package"
 }
 
-is_channels_app() { installed daphne && ! installed gunicorn && [ -f "$(dirname "$target")/$(django_package "$target")/asgi.py" ]; }
+is_channels_app() {
+  # Earlier versions knew the package only from the name of its settings.
+  if has_old_defaults && [ -z "$(django_settings "$target")" ]; then return 1; fi
+  installed daphne && ! installed gunicorn && [ -f "$(dirname "$target")/$(django_package "$target")/asgi.py" ]
+}
 
 # Whether the default command loads the app through flynn_django.py.
 uses_flynn_django() { [ "$kind" = django ] && ! is_channels_app && { ${is_server_added:-false} || ! has_old_defaults; }; }

@@ -44,17 +44,24 @@ install_site_dependencies() {
   fi
 }
 
+# Usage: documents_an_app CONFIGURATION. Whether the site is the documentation of a program, and must not replace it.
+documents_an_app() {
+  case $kind in
+    none) [[ $1 = doc*/* && -f app.json ]] ;;
+    problem) [[ $target != *'only prints text'* ]] ;;
+    # MkDocs reads its macros from this file.
+    script) ! grep -qs '^def define_env' main.py ;;
+    *) return 0 ;;
+  esac
+}
+
 # Builds the site of a project that has no server. Sets $kind to site, and $target to the output directory.
 build_site() {
   local file generators generator output command
   file=$(site_configuration)
-  [[ -n $file && $kind =~ ^(none|problem|script)$ ]] || return 0
+  if [ -z "$file" ] || has_old_defaults || documents_an_app "$file"; then return 0; fi
   read -ra generators <<<"$(site_generators "$file")"
-  if [ -z "$(first_installed "${generators[@]}")" ]; then
-    # The configuration then belongs to the app's documentation.
-    [ "$kind" != script ] || return 0
-    install_site_dependencies "${generators[@]}"
-  fi
+  [ -n "$(first_installed "${generators[@]}")" ] || install_site_dependencies "${generators[@]}"
   generator=$(first_installed "${generators[@]}")
   case $generator in
     mkdocs | zensical)
@@ -83,7 +90,7 @@ build_site() {
 }
 
 # Only a site without a release command or other buildpacks is certain to run no Python.
-needs_python() { [ "$kind" != site ] || [ -f Procfile ] || [ "${FLYNN_SELECTED:-}" = true ] || has_old_defaults; }
+needs_python() { [ "$kind" != site ] || [ -f Procfile ] || [ -f app.json ] || [ "${FLYNN_SELECTED:-}" = true ]; }
 
 # Keeps the runtimes for the next build, but out of the app's jobs.
 remove_python() {

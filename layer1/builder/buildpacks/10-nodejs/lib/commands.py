@@ -4,6 +4,7 @@ Usage: commands.py WORKSPACE_ROOT [COMMAND…], in the app's directory. It also 
 """
 
 import json
+import os
 import re
 import sys
 from pathlib import Path
@@ -42,7 +43,7 @@ def package_name(specifier: str) -> str:
 
 def is_bundled(package: str, file: Path) -> bool:
     """Whether the build has copied the package next to its output, as Nitro does."""
-    return any((directory / "node_modules" / package).exists() for directory in file.parents[:-1])
+    return any((directory / "node_modules" / package).exists() for directory in Path(os.path.normpath(file)).parents[:-1])
 
 
 class Usage:
