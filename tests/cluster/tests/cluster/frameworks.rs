@@ -34,7 +34,7 @@ fn spring_boot_and_deno_deploy() {
 }
 
 fn run_group(group: &str) {
-    on_platform(&format!("fw-{group}"), async |platform| {
+    on_platform(&format!("fw{group}"), async |platform| {
         configure_git(&platform)?;
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../script/test-frameworks");
         let mut command = platform.node.host.command(script);
