@@ -67,7 +67,9 @@ test_registry_queries_ignore_the_project_and_report_their_error() {
   unset npm_config_registry NPM_CONFIG_REGISTRY
   contains "$(in_pack 10-nodejs 'npm_view pnpm 12 version')" '"12.0.0"'
   put "$www/npm/pnpm" 'maintenance'
-  contains "$(in_pack 10-nodejs 'npm_view pnpm 12.0 version --prefer-online')" JSON
+  # The server compares times in seconds, so it could confirm npm's cached copy.
+  rm -r "$TMPDIR/npm"
+  contains "$(in_pack 10-nodejs 'npm_view pnpm 12 version')" JSON
 }
 
 test_pnpm_follows_the_place_of_its_settings() {
