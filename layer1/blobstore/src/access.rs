@@ -57,9 +57,10 @@ fn is_private(name: &str) -> bool {
     name.starts_with("/repos/") || name.starts_with("/metrics/") || name.ends_with("-cache.tgz")
 }
 
-/// The complete archive of an app's build cache, or its delta.
+/// The complete archive of an app's build cache or of its downloads, or the delta of either.
 fn is_cache(name: &str, app: &AppId) -> bool {
     let name = name.strip_suffix("/delta-cache.tgz").unwrap_or(name);
+    let name = name.strip_suffix("/downloads-cache.tgz").unwrap_or(name);
     name.strip_prefix('/').and_then(|name| name.strip_suffix("-cache.tgz")) == Some(app.as_str())
 }
 
@@ -119,6 +120,18 @@ mod tests {
             (
                 Method::PUT,
                 &format!("/{OTHER}-cache.tgz/delta-cache.tgz"),
+                None,
+                [false, false, true],
+            ),
+            (
+                Method::PUT,
+                &format!("/{APP}-cache.tgz/downloads-cache.tgz/delta-cache.tgz"),
+                None,
+                [false, true, true],
+            ),
+            (
+                Method::GET,
+                &format!("/{OTHER}-cache.tgz/downloads-cache.tgz"),
                 None,
                 [false, false, true],
             ),

@@ -3,37 +3,26 @@
 use std::io::Read;
 use std::path::Path;
 
-use kit_artifact::Architecture;
-use kit_units::format_iec_size;
 use slug::{Procfile, RuntimeRequest, SlugInfo};
 
-use crate::agent;
-use crate::architecture;
 use crate::buildpack::check_status;
 use crate::built_files::{self, FileNames};
-use crate::cache;
-use crate::config::{Config, User};
+use crate::cache::{self, Downloads};
+use crate::config::Config;
 use crate::context::{Build, BuildStage, blocking};
-use crate::disk;
-use crate::dockerfile;
-use crate::environment;
+use crate::dependencies::{self, Dependencies};
 use crate::error::BuildError;
 use crate::image::Image;
-use crate::layout::{self, Layout};
-use crate::leftovers;
-use crate::libraries;
-use crate::memory;
+use crate::layout::Layout;
 use crate::output::Output;
-use crate::pack::{self, GeneratedFile, Packed, TimestampPolicy, Tree};
 use crate::process::Program;
-use crate::runtime;
+use crate::publish::{self, upload};
+use crate::requests::Requests;
 use crate::select::{self, Compiled};
-use crate::slugignore;
-use crate::source;
-use crate::static_site;
-
-/// How many missing libraries are reported.
-const MAX_MISSING: usize = 5;
+use crate::{
+    agent, disk, dockerfile, environment, leftovers, memory, runtime, slugignore, source,
+    static_site,
+};
 
 /// Builds the source (a tar) into a slug, or its Dockerfile into an image, and registers the artifact with the
 /// controller. Dropping the future kills every process of the build.
@@ -70,9 +59,13 @@ async fn steps(
     stage: &BuildStage,
 ) -> Result<(), BuildError> {
     let layout = Layout::prepare(config)?;
+    let failed = BuildError::io("cannot move the previous build's dependencies");
+    dependencies::set_aside(&layout).map_err(failed)?;
+    let mut requests = Requests::open(&layout).map_err(BuildError::io("cannot create a pipe"))?;
     let mut build = Build::new(config, &layout, output, stage)?;
     let agent;
     (build.env, agent) = agent::start_with_environment(&build).await?;
+    build.env.insert("FLYNN_REQUESTS".to_owned(), layout.requests.clone().into());
     source::unpack(&build, source).await?;
     crate::submodules::fetch(&build, &build.env).await?;
     source::prepare(&build)?;
@@ -80,20 +73,29 @@ async fn steps(
     let known = runtime::restore(&build).await;
     ignore(&build)?;
     let sources = built_files::file_names(&layout.app);
-    let compiled = select::compile(&build).await;
+    let mut dependencies = Dependencies::load(&build)?;
+    let mut downloads = Downloads::default();
+    let compiled = tokio::select! {
+        compiled = select::compile(&build) => compiled,
+        Err(error) = requests.serve(&build, &mut dependencies, &mut downloads) => Err(error),
+    };
     // Nothing is fetched over ssh from here on.
     drop(agent);
     kill_build_code(&build).await?;
     let info = match compiled.and_then(|compiled| process_types(&build, &compiled, &sources)) {
         Ok(info) => info,
         Err(error) => {
-            save_failed_build(&build, known, base).await;
+            save_failed_build(&build, known, &dependencies, base, downloads).await;
             return Err(error);
         }
     };
-    let stored = store_layers(&build, known).await?;
-    publish(&build, stored, &info).await?;
-    cache::save(&build, base).await
+    let layers = dependencies.finish(&build).await?;
+    dependencies.record(&build)?;
+    publish::slug(&build, known, layers, &info).await?;
+    if config.reports_published {
+        output.published();
+    }
+    cache::save(&build, base, downloads).await
 }
 
 /// Installs a runtime for all apps, and publishes its layers as an artifact. The job has no source and no cache.
@@ -187,152 +189,24 @@ fn process_types(
 }
 
 /// Saves the cache and runtimes of a failed build to speed up the next one. Best effort.
-async fn save_failed_build(build: &Build<'_>, known: runtime::Reusable, base: Option<cache::Base>) {
+async fn save_failed_build(
+    build: &Build<'_>,
+    known: runtime::Reusable,
+    dependencies: &Dependencies,
+    base: Option<cache::Base>,
+    downloads: Downloads,
+) {
     let kept = async {
         let runtimes = runtime::pack_present(build, &known).await?;
         for packed in runtimes.to_store() {
             upload(build, packed).await?;
         }
         runtimes.record(build, &known)?;
-        cache::save(build, base).await
+        dependencies.record(build)?;
+        cache::save(build, base, downloads).await
     };
     let kept: Result<(), BuildError> = kept.await;
     if let Err(error) = kept {
         tracing::info!(error = error.report(), "cannot save the cache of a failed build");
     }
-}
-
-/// Packs the app and its runtimes, and uploads the layers that the blob store lacks.
-async fn store_layers(
-    build: &Build<'_>,
-    known: runtime::Reusable,
-) -> Result<StoredLayers, BuildError> {
-    let runtimes = runtime::pack(build, &known).await?;
-    runtimes.record(build, &runtime::Reusable::default())?;
-    warn_missing_libraries(build, &runtimes).await?;
-    warn_amd64_executable(build).await?;
-    build.stage.set("packing the slug");
-    let app = pack_app(build).await?;
-    build.output.title("Uploading the build");
-    for packed in runtimes.to_store().chain([&app]) {
-        upload(build, packed).await?;
-    }
-    build.output.title(&format!("Compiled size is {}", format_iec_size(app.layer.length)));
-    for line in runtimes.lines() {
-        build.output.note(&line);
-    }
-    let tools = runtimes.tools();
-    Ok(StoredLayers { slug: runtimes.layers().chain([app.layer]).collect(), tools })
-}
-
-/// Uploaded layers: the slug's, bottom to top, and the build-only tools.
-struct StoredLayers {
-    slug: Vec<kit_artifact::Layer>,
-    tools: Vec<kit_artifact::Layer>,
-}
-
-/// Warns about libraries that the run image lacks: executables that need them work in the build but fail in jobs.
-async fn warn_missing_libraries(
-    build: &Build<'_>,
-    runtimes: &runtime::Runtimes,
-) -> Result<(), BuildError> {
-    let Some(cache) = &build.config.directories.job_libraries else { return Ok(()) };
-    build.stage.set("checking for missing libraries");
-    let (cache, layout) = (cache.clone(), build.layout.clone());
-    let (made, all) = (runtimes.packed_directories(build), runtimes.directories(build));
-    let missing = blocking(move || {
-        let mut known = libraries::from_ld_cache(&cache)
-            .map_err(BuildError::io("cannot read the run image's list of libraries"))?;
-        let mut missing = libraries::Missing::new();
-        for directory in made {
-            missing.append(&mut libraries::missing(&directory, &known));
-        }
-        known.extend(all.iter().flat_map(|directory| libraries::in_directory(directory)));
-        missing.append(&mut libraries::missing(&layout.app, &known));
-        Ok(missing)
-    });
-    for (library, path) in missing.await?.iter().take(MAX_MISSING) {
-        let path = source::relative_to_app(build.layout, path);
-        build.output.warning(&format!(
-            "{} needs {library}, which is missing at run time: add the Debian package that provides it to a file named Aptfile",
-            path.display()
-        ));
-    }
-    Ok(())
-}
-
-/// A custom buildpack may install an executable without running it, so that only the app's jobs would fail.
-async fn warn_amd64_executable(build: &Build<'_>) -> Result<(), BuildError> {
-    let cluster = Architecture::NATIVE;
-    if cluster == Architecture::Amd64 {
-        return Ok(());
-    }
-    let app = build.layout.app.clone();
-    let found = blocking(move || Ok(architecture::find_amd64_executable(&app))).await?;
-    if let Some(path) = found {
-        build.output.warning(&format!(
-            "{} is for amd64 and cannot run on this cluster: replace it, or the buildpack that installs it, by one for {cluster}",
-            source::relative_to_app(build.layout, &path).display()
-        ));
-    }
-    Ok(())
-}
-
-async fn pack_app(build: &Build<'_>) -> Result<Packed, BuildError> {
-    let (app, file) = (build.layout.app.clone(), build.layout.work.join("slug.squashfs"));
-    let generated = accounts(build)?;
-    blocking(move || {
-        let tree = Tree {
-            directory: &app,
-            name: "app",
-            owner: User::FLYNN,
-            timestamps: TimestampPolicy::Zero,
-        };
-        pack::layer(&tree, &generated, file).map_err(BuildError::io("cannot pack the slug"))
-    })
-    .await
-}
-
-/// Generates `/etc/passwd` and `/etc/group` with the user that slugs run as.
-fn accounts(build: &Build<'_>) -> Result<Vec<GeneratedFile>, BuildError> {
-    let read = |name: &str| match &build.config.directories.accounts {
-        Some(directory) => std::fs::read_to_string(directory.join(name))
-            .map_err(BuildError::io(format!("cannot read /etc/{name}"))),
-        None => Ok(String::new()),
-    };
-    let home = Path::new("/app");
-    let passwd = layout::with_account(&read("passwd")?, User::FLYNN, home);
-    let group = layout::with_group(&read("group")?, User::FLYNN);
-    Ok(vec![
-        GeneratedFile { path: "etc/passwd", text: passwd },
-        GeneratedFile { path: "etc/group", text: group },
-    ])
-}
-
-async fn upload(build: &Build<'_>, packed: &Packed) -> Result<(), BuildError> {
-    build.stage.set("uploading the slug");
-    let stored = async {
-        let url = build.layer_url(&packed.layer.id);
-        if !build.store.has(&url).await? {
-            build.store.put_file(&url, &packed.file).await?;
-        }
-        Ok(())
-    };
-    stored.await.map_err(|error: crate::store::StoreError| BuildError::Store(Box::new(error)))
-}
-
-async fn publish(
-    build: &Build<'_>,
-    stored: StoredLayers,
-    info: &SlugInfo,
-) -> Result<(), BuildError> {
-    build.stage.set("registering the slug with the controller");
-    let config = build.config;
-    let StoredLayers { slug, tools } = stored;
-    let image = Image::new(&config.slug, &config.blobstore_url, slug, info, &tools);
-    let mut image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
-    if let Some(defaults) = config.build_env.get(slug::DEFAULTS_VARIABLE) {
-        image.artifact.meta.insert(slug::META_DEFAULTS.to_owned(), defaults.clone());
-    }
-    build.store.publish(image).await.map_err(|error| BuildError::Store(Box::new(error)))
 }

@@ -1,6 +1,8 @@
-//! The buildpacks' cache: a complete compressed archive per app in the blob store, and a delta with the changes since.
-//! Most builds store only a new delta. Losing the cache only costs time, so a damaged one never fails a build.
+//! The buildpacks' two caches: the one that every build restores, and the package managers' downloads, which only an
+//! install needs. Each is a complete compressed archive per app in the blob store, and a delta with the changes since.
+//! Most builds store only a new delta. Losing a cache only costs time, so a damaged one never fails a build.
 
+use std::collections::HashSet;
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Path, PathBuf};
@@ -18,6 +20,8 @@ const LIMITS: Limits = Limits { bytes: 8 << 30, entries: 2_000_000 };
 /// The delta's name, below the complete archive's so that it is deleted with it. Its ending keeps it private and out of
 /// backups.
 const DELTA: &str = "/delta-cache.tgz";
+/// The name of the downloads' archive, for the same reasons.
+const DOWNLOADS: &str = "/downloads-cache.tgz";
 const MAX_HEADER: u64 = 64 << 20;
 
 /// The complete archive that a build has restored.
@@ -27,9 +31,36 @@ pub(crate) struct Base {
     snapshot: Snapshot,
 }
 
+/// The download cache of a build.
+#[derive(Debug, Default)]
+pub(crate) struct Downloads {
+    is_fetched: bool,
+    base: Option<Base>,
+}
+
+impl Downloads {
+    /// Restores the previous downloads, at most once. Build code is running, so they are unpacked out of its reach.
+    pub(crate) async fn fetch(&mut self, build: &Build<'_>) {
+        let Some(url) = build.config.cache_url.as_ref().filter(|_| !self.is_fetched) else {
+            return;
+        };
+        self.is_fetched = true;
+        let layout = build.layout;
+        let unpacked = layout.work.join("downloads");
+        if fs::create_dir(&unpacked).and_then(|()| layout.chown(&unpacked)).is_ok() {
+            let base = restore_into(build, &format!("{url}{DOWNLOADS}"), &unpacked).await;
+            drop(fs::rename(&layout.downloads, layout.work.join("early-downloads")));
+            self.base = fs::rename(&unpacked, &layout.downloads).ok().and(base);
+        }
+    }
+}
+
 /// Restores the previous build's cache, if there is one.
 pub(crate) async fn restore(build: &Build<'_>) -> Option<Base> {
-    let url = build.config.cache_url.as_ref()?;
+    restore_into(build, build.config.cache_url.as_ref()?, &build.layout.cache).await
+}
+
+async fn restore_into(build: &Build<'_>, url: &str, cache: &Path) -> Option<Base> {
     build.stage.set("fetching the build cache");
     let [file, delta] = ["old-cache", "old-delta"].map(|name| build.layout.work.join(name));
     let delta_url = format!("{url}{DELTA}");
@@ -39,16 +70,16 @@ pub(crate) async fn restore(build: &Build<'_>) -> Option<Base> {
     );
     let tag = tag.inspect_err(|error| tracing::info!(%error, "no build cache")).ok()??;
     let layout = build.layout.clone();
+    let cache = cache.to_owned();
     let restored = blocking(move || {
         // Without its delta, the archive is the cache of an earlier build.
         let changes = has_delta.unwrap_or(false).then_some(delta.as_path());
-        let restored = unpack_both(&file, tag, changes, &layout.cache, layout.user);
+        let restored = unpack_both(&file, tag, changes, &cache, layout.user);
         drop((fs::remove_file(&file), fs::remove_file(&delta)));
         if restored.is_err() {
             // A buildpack may fail with an incomplete cache.
-            let cache = &layout.cache;
-            let emptied = fs::remove_dir_all(cache).and_then(|()| fs::create_dir(cache));
-            let emptied = emptied.and_then(|()| layout.chown(cache));
+            let emptied = fs::remove_dir_all(&cache).and_then(|()| fs::create_dir(&cache));
+            let emptied = emptied.and_then(|()| layout.chown(&cache));
             emptied.map_err(BuildError::io("cannot empty the build cache"))?;
         }
         restored.map_err(BuildError::io("cannot unpack the build cache"))
@@ -81,23 +112,43 @@ fn unpack_both(
     Ok(Base { tag, snapshot })
 }
 
-/// Saves the cache for the next build, unless the restored one was cleared or replaced in the meantime.
-pub(crate) async fn save(build: &Build<'_>, base: Option<Base>) -> Result<(), BuildError> {
+/// Saves both caches for the next build, unless the restored one was cleared or replaced in the meantime.
+pub(crate) async fn save(
+    build: &Build<'_>,
+    base: Option<Base>,
+    downloads: Downloads,
+) -> Result<(), BuildError> {
     let Some(url) = &build.config.cache_url else { return Ok(()) };
     build.stage.set("storing the build cache");
-    let file = build.layout.work.join("new-cache.tgz");
-    let tag = base.as_ref().map(|base| base.tag.clone());
-    if build.store.has_changed(url, tag.as_deref()).await {
+    if build.store.has_changed(url, base.as_ref().map(|base| base.tag.as_str())).await {
         return Ok(());
     }
+    save_from(build, url, &build.layout.cache, base).await?;
+    let directory = &build.layout.downloads;
+    // Build code may have replaced the directory by a link.
+    if downloads.is_fetched && fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir()) {
+        save_from(build, &format!("{url}{DOWNLOADS}"), directory, downloads.base).await?;
+    }
+    Ok(())
+}
+
+async fn save_from(
+    build: &Build<'_>,
+    url: &str,
+    cache: &Path,
+    base: Option<Base>,
+) -> Result<(), BuildError> {
+    let file = build.layout.work.join("new-cache.tgz");
+    let tag = base.as_ref().map(|base| base.tag.clone());
     if let Some(base) = base.filter(|base| !base.tag.is_empty()) {
-        match save_delta(build, base, &format!("{url}{DELTA}"), &file).await {
+        match save_delta(build, cache, base, &format!("{url}{DELTA}"), &file).await {
             Ok(true) => return Ok(()),
             Ok(false) => {}
             Err(error) => tracing::info!(error = error.report(), "cannot save the cache's delta"),
         }
     }
-    let (cache, to) = (build.layout.cache.clone(), file.clone());
+    let cache = cache.to_owned();
+    let to = file.clone();
     let packed = blocking(move || {
         let packed = File::create(to).and_then(|to| pack(&cache, None, to));
         packed.map_err(BuildError::io("cannot pack the build cache"))
@@ -110,11 +161,13 @@ pub(crate) async fn save(build: &Build<'_>, base: Option<Base>) -> Result<(), Bu
 /// Returns false if too much has changed.
 async fn save_delta(
     build: &Build<'_>,
+    cache: &Path,
     base: Base,
     url: &str,
     file: &Path,
 ) -> Result<bool, BuildError> {
-    let (cache, to) = (build.layout.cache.clone(), file.to_owned());
+    let cache = cache.to_owned();
+    let to = file.to_owned();
     let pack_delta = move || -> io::Result<bool> {
         let Some((removed, added)) = base.snapshot.delta_to(&Snapshot::take(&cache, None)?) else {
             return Ok(false);
@@ -168,7 +221,7 @@ fn pack(cache: &Path, only: Option<&[PathBuf]>, to: File) -> io::Result<()> {
         Tree { directory: cache, name: "", owner: User::FLYNN, timestamps: TimestampPolicy::Kept };
     let stdin = packing.stdin.take().map(|stdin| io::BufWriter::with_capacity(256 << 10, stdin));
     let written = match (stdin, only) {
-        (Some(stdin), None) => pack::archive(&tree, &[], stdin),
+        (Some(stdin), None) => pack::archive(&tree, &HashSet::new(), &[], stdin),
         (Some(stdin), Some(paths)) => pack::archive_entries(&tree, paths, stdin),
         (None, _) => Err(io::ErrorKind::BrokenPipe.into()),
     };

@@ -72,8 +72,12 @@ pub struct Config {
     pub ssh: Option<Ssh>,
     /// The submodules to fetch before building.
     pub submodules: slug::Submodules,
-    /// The IDs of the runtime layers that are mounted in this job.
+    /// The IDs of the runtime and dependency layers that are mounted in this job.
     pub mounted_layers: Vec<String>,
+    /// The ID of the job's image.
+    pub build_image: String,
+    /// Whether to report that the artifact exists before the caches are saved.
+    pub reports_published: bool,
     /// The mounted runtimes that the platform has installed for all apps.
     pub shared_runtimes: Vec<slug::SharedRuntime<Layer>>,
     /// Set to install a runtime for all apps instead of building one app.
@@ -192,6 +196,8 @@ impl Config {
                 .map_err(ConfigError::Submodules)?
                 .unwrap_or_default(),
             mounted_layers: mounted.split_terminator(',').map(str::to_owned).collect(),
+            build_image: get(slug::BUILD_IMAGE_VARIABLE).unwrap_or_default(),
+            reports_published: get(slug::REPORT_PUBLISHED_VARIABLE).is_some(),
             shared_runtimes: shared.transpose().map_err(ConfigError::Runtimes)?.unwrap_or_default(),
             install: install.transpose().map_err(ConfigError::Runtimes)?,
             extra_ca: get("BUILD_CA_BUNDLE"),

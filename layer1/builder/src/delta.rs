@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::config::User;
+use crate::listing::FileState;
 
 /// A delta is stored only while it adds and removes less than this fraction of the complete archive's bytes.
 const MAX_SHARE: u64 = 4;
@@ -22,17 +23,23 @@ pub(crate) struct Header {
     pub removed: Vec<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug)]
 enum State {
     Directory,
-    /// A file or link. Build code can set the modification time, but not the change time.
-    File {
-        inode: u64,
-        modified: (i64, i64),
-        changed: (i64, i64),
-    },
+    /// A file or link.
+    File(FileState),
     /// Removed by a delta, so it differs from whatever is there now.
     Removed,
+}
+
+impl State {
+    fn matches(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Directory, Self::Directory) => true,
+            (Self::File(one), Self::File(other)) => one.matches(other),
+            _ => false,
+        }
+    }
 }
 
 /// The entries of a directory by relative path, each with its state and size.
@@ -55,11 +62,7 @@ impl Snapshot {
                     pending.push(path.clone());
                     entries.push((path, (State::Directory, 0)));
                 } else {
-                    let state = State::File {
-                        inode: found.ino(),
-                        modified: (found.mtime(), found.mtime_nsec()),
-                        changed: (found.ctime(), found.ctime_nsec()),
-                    };
+                    let state = State::File(FileState::new(&found));
                     entries.push((path, (state, found.len())));
                 }
             }
@@ -74,7 +77,7 @@ impl Snapshot {
             let (state, _) = self.0.get_mut(path).ok_or(io::ErrorKind::InvalidData)?;
             match std::mem::replace(state, State::Removed) {
                 State::Directory => fs::remove_dir(root.join(path))?,
-                State::File { .. } | State::Removed => fs::remove_file(root.join(path))?,
+                State::File(_) | State::Removed => fs::remove_file(root.join(path))?,
             }
         }
         Ok(())
@@ -90,10 +93,11 @@ impl Snapshot {
     /// The sorted entries that `other` lacks or has in another state, and their size.
     fn not_in(&self, other: &Self) -> (Vec<PathBuf>, u64) {
         let (mut paths, mut bytes) = (Vec::new(), 0_u64);
-        for (path, entry) in self.0.iter().filter(|(path, entry)| other.0.get(*path) != Some(entry))
-        {
-            paths.push(path.clone());
-            bytes = bytes.saturating_add(entry.1);
+        for (path, (state, size)) in &self.0 {
+            if !other.0.get(path).is_some_and(|(other, _)| state.matches(other)) {
+                paths.push(path.clone());
+                bytes = bytes.saturating_add(*size);
+            }
         }
         (paths, bytes)
     }

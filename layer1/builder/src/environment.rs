@@ -54,9 +54,12 @@ pub(crate) fn for_buildpacks(config: &Config, layout: &Layout) -> io::Result<Var
     // Abort transfers that have stalled.
     set("GIT_HTTP_LOW_SPEED_LIMIT", "1");
     set("GIT_HTTP_LOW_SPEED_TIME", "20");
-    for (name, path) in
-        [("HOME", &layout.home), ("TMPDIR", &layout.tmp), ("FLYNN_RUNTIMES", &layout.runtimes)]
-    {
+    for (name, path) in [
+        ("HOME", &layout.home),
+        ("TMPDIR", &layout.tmp),
+        ("FLYNN_RUNTIMES", &layout.runtimes),
+        ("FLYNN_DOWNLOADS", &layout.downloads),
+    ] {
         all.insert(name.to_owned(), path.into());
     }
     if let Some(bundle) = ca_bundle(config)? {

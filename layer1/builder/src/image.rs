@@ -68,6 +68,21 @@ impl Image {
         }
         Ok(Self { artifact, manifest_url, manifest: text })
     }
+
+    /// Names the layers of complete installs, which only the next build mounts.
+    pub(crate) fn set_dependencies(&mut self, installs: &[Layer]) {
+        if !installs.is_empty() {
+            let meta = &mut self.artifact.meta;
+            meta.insert(
+                slug::META_DEPENDENCIES.to_owned(),
+                serde_json::json!(installs).to_string(),
+            );
+            meta.insert(
+                slug::META_RUNTIMES_VERIFIED.to_owned(),
+                slug::RUNTIMES_READ_BACK.to_owned(),
+            );
+        }
+    }
 }
 
 fn entrypoint() -> Entrypoint {

@@ -22,6 +22,10 @@ pub(crate) struct Layout {
     pub app: PathBuf,
     /// The buildpacks' cache directory.
     pub cache: PathBuf,
+    /// The package managers' caches, which are restored on request.
+    pub downloads: PathBuf,
+    /// The pipes for the buildpacks' requests.
+    pub requests: PathBuf,
     /// The app's environment, one file per variable.
     pub env: PathBuf,
     /// The build user's home directory.
@@ -41,6 +45,8 @@ impl Layout {
         let layout = Self {
             app: app.clone(),
             cache: tmp.join("cache"),
+            downloads: tmp.join("downloads"),
+            requests: tmp.join("requests"),
             env: tmp.join("env"),
             home: tmp.join("home"),
             runtimes: runtimes.clone(),

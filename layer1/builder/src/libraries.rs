@@ -1,7 +1,7 @@
 //! Finds shared libraries that a slug needs but the run image lacks. The build image has more libraries, so an
 //! executable can work during the build and fail to start in a job.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ pub(crate) fn from_ld_cache(file: &Path) -> io::Result<BTreeSet<String>> {
 }
 
 /// The names of all libraries in a directory.
-pub(crate) fn in_directory(directory: &Path) -> BTreeSet<String> {
+fn in_directory(directory: &Path) -> BTreeSet<String> {
     let (mut found, mut pending) = (BTreeSet::new(), vec![directory.to_owned()]);
     while let Some(at) = pending.pop() {
         for entry in fs::read_dir(&at).into_iter().flatten().flatten() {
@@ -44,7 +44,12 @@ pub(crate) fn in_directory(directory: &Path) -> BTreeSet<String> {
 }
 
 /// Returns the libraries that files in `directory` need and that are neither in `known` nor in the directory itself.
-pub(crate) fn missing(directory: &Path, known: &BTreeSet<String>) -> Missing {
+/// The `skipped` files and directories are not checked.
+pub(crate) fn missing(
+    directory: &Path,
+    skipped: &HashSet<PathBuf>,
+    known: &BTreeSet<String>,
+) -> Missing {
     let mut needed = Missing::new();
     let mut pending = vec![directory.to_owned()];
     let mut count = 0;
@@ -54,6 +59,9 @@ pub(crate) fn missing(directory: &Path, known: &BTreeSet<String>) -> Missing {
             let Ok(kind) = entry.file_type() else { continue };
             if count > MAX_FILES {
                 return Missing::new();
+            }
+            if skipped.contains(&entry.path()) {
+                continue;
             }
             if kind.is_dir() {
                 pending.push(entry.path());
@@ -65,10 +73,18 @@ pub(crate) fn missing(directory: &Path, known: &BTreeSet<String>) -> Missing {
             }
         }
     }
-    let own = in_directory(directory);
     let is_ignored = |name: &str| IGNORED.iter().any(|ignored| name.starts_with(ignored));
-    needed.retain(|name, _| !known.contains(name) && !own.contains(name) && !is_ignored(name));
+    needed.retain(|name, _| !known.contains(name) && !is_ignored(name));
+    remove_provided(&mut needed, directory);
     needed
+}
+
+/// Removes the libraries that a directory contains.
+pub(crate) fn remove_provided(missing: &mut Missing, directory: &Path) {
+    if !missing.is_empty() {
+        let provided = in_directory(directory);
+        missing.retain(|name, _| !provided.contains(name));
+    }
 }
 
 /// Whether a file that needs these libraries is a variant for musl or Android, which packages ship beside the one for
@@ -118,18 +134,18 @@ mod tests {
         fs::write(dir.path().join("damaged"), &fs::read("/bin/bash").unwrap()[..200]).unwrap();
         let known = from_ld_cache(Path::new("/etc/ld.so.cache")).unwrap();
         assert!(known.contains("libc.so.6"), "{known:?}");
-        assert_eq!(missing(dir.path(), &known), Missing::new());
+        assert_eq!(missing(dir.path(), &HashSet::new(), &known), Missing::new());
         let without: BTreeSet<_> = known.into_iter().filter(|name| name != "libc.so.6").collect();
         let want = Missing::from([("libc.so.6".to_owned(), dir.path().join("bin/shell"))]);
-        assert_eq!(missing(dir.path(), &without), want);
+        assert_eq!(missing(dir.path(), &HashSet::new(), &without), want);
         // Nothing is missing for a variant that needs musl's `libc.so`.
         let mut musl = fs::read("/bin/bash").unwrap();
         let at = musl.windows(10).position(|name| name == b"libc.so.6\0").unwrap();
         musl[at + 7] = 0;
         fs::write(dir.path().join("addon.musl.node"), musl).unwrap();
-        assert_eq!(missing(dir.path(), &without), want);
+        assert_eq!(missing(dir.path(), &HashSet::new(), &without), want);
         // A library that the app ships is not missing.
         fs::write(dir.path().join("libc.so.6"), "").unwrap();
-        assert_eq!(missing(dir.path(), &without), Missing::new());
+        assert_eq!(missing(dir.path(), &HashSet::new(), &without), Missing::new());
     }
 }

@@ -90,6 +90,12 @@ impl Output {
         }
     }
 
+    /// Tells gitreceive that the artifact exists, and that both streams have no more output for the user.
+    pub(crate) fn published(&self) {
+        write(&self.out, slug::PUBLISHED);
+        write(&self.err, slug::PUBLISHED);
+    }
+
     /// Forwards a tool's stderr unchanged.
     pub(crate) fn error_bytes(&self, bytes: &[u8]) {
         write(&self.err, bytes);

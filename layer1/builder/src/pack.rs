@@ -1,6 +1,7 @@
 //! Packs directories into tar streams and squashfs layers. Layers are reproducible: sorted, without timestamps, with a
 //! single owner.
 
+use std::collections::{HashMap, HashSet};
 use std::ffi::OsStr;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _, Write};
@@ -10,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use kit_artifact::{Layer, LayerDigest};
 use kit_squashfs::Times;
+use rustix::fs::{Mode, OFlags};
 use tar::{Builder, EntryType, Header};
 
 use crate::config::User;
@@ -23,6 +25,13 @@ pub(crate) struct Tree<'a> {
     pub name: &'a str,
     pub owner: User,
     pub timestamps: TimestampPolicy,
+}
+
+impl<'a> Tree<'a> {
+    /// The app's directory, as it is in a slug.
+    pub(crate) fn app(directory: &'a Path) -> Self {
+        Self { directory, name: "app", owner: User::FLYNN, timestamps: TimestampPolicy::Zero }
+    }
 }
 
 /// How modification times are written.
@@ -49,29 +58,43 @@ pub(crate) struct Packed {
     pub layer: Layer,
 }
 
-/// Creates and verifies a squashfs layer from a directory and generated files.
+/// Creates and verifies a squashfs layer from a directory without the `excluded` paths, and from generated files.
 pub(crate) fn layer(
     tree: &Tree<'_>,
+    excluded: &HashSet<PathBuf>,
     generated: &[GeneratedFile],
     file: PathBuf,
 ) -> io::Result<Packed> {
-    kit_squashfs::from_tar(&file, Times::Zero, |to| archive(tree, generated, to))??;
+    kit_squashfs::from_tar(&file, Times::Zero, |to| archive(tree, excluded, generated, to))??;
+    Ok(Packed { layer: digest(&file)?, file })
+}
+
+/// Like [`layer`], for some entries of a tree. Build code may be running and could replace a directory by a link, so
+/// only files of `build_user` are read.
+pub(crate) fn layer_of_entries(
+    tree: &Tree<'_>,
+    names: &[&Path],
+    build_user: Option<User>,
+    file: PathBuf,
+) -> io::Result<Packed> {
+    kit_squashfs::from_tar(&file, Times::Zero, |to| {
+        Writer { required_owner: build_user, ..Writer::new(tree, to) }.entries(names)
+    })??;
     Ok(Packed { layer: digest(&file)?, file })
 }
 
 /// Writes a complete tar stream.
 pub(crate) fn archive(
     tree: &Tree<'_>,
+    excluded: &HashSet<PathBuf>,
     generated: &[GeneratedFile],
     to: impl Write,
 ) -> io::Result<()> {
-    let mut builder = Builder::new(to);
-    builder.follow_symlinks(false);
-    let mut writer = Writer { builder, tree };
+    let mut writer = Writer::new(tree, to);
     for directory in parents(tree.name) {
         writer.generated_directory(directory)?;
     }
-    writer.directory(&tree.directory.canonicalize()?, Path::new(tree.name))?;
+    writer.directory(tree.directory, Path::new(tree.name), excluded)?;
     for file in generated {
         for directory in parents(file.path) {
             writer.generated_directory(directory)?;
@@ -87,16 +110,7 @@ pub(crate) fn archive_entries(
     names: &[PathBuf],
     to: impl Write,
 ) -> io::Result<()> {
-    let mut writer = Writer { builder: Builder::new(to), tree };
-    for name in names {
-        let path = tree.directory.join(name);
-        if fs::symlink_metadata(&path)?.is_dir() {
-            writer.directory_header(&path, name)?;
-        } else {
-            writer.entry(&path, name)?;
-        }
-    }
-    writer.builder.into_inner()?.flush()
+    Writer::new(tree, to).entries(names)
 }
 
 /// Yields `a` and `a/b` for `a/b/c`.
@@ -107,13 +121,37 @@ fn parents(name: &str) -> impl Iterator<Item = &str> {
 struct Writer<'a, W: Write> {
     builder: Builder<W>,
     tree: &'a Tree<'a>,
+    required_owner: Option<User>,
+    /// The first name of each file that has hard links, by device and inode.
+    linked: HashMap<(u64, u64), PathBuf>,
 }
 
-impl<W: Write> Writer<'_, W> {
+impl<'a, W: Write> Writer<'a, W> {
+    fn new(tree: &'a Tree<'a>, to: W) -> Self {
+        Self { builder: Builder::new(to), tree, required_owner: None, linked: HashMap::new() }
+    }
+
+    fn entries(mut self, names: &[impl AsRef<Path>]) -> io::Result<()> {
+        for name in names {
+            let path = self.tree.directory.join(name);
+            self.entry(
+                &path,
+                &Path::new(self.tree.name).join(name),
+                &fs::symlink_metadata(&path)?,
+            )?;
+        }
+        self.builder.into_inner()?.flush()
+    }
+
     /// Appends a directory and its contents, sorted bytewise by name.
-    fn directory(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
+    fn directory(
+        &mut self,
+        directory: &Path,
+        name: &Path,
+        excluded: &HashSet<PathBuf>,
+    ) -> io::Result<()> {
         if !name.as_os_str().is_empty() {
-            self.directory_header(directory, name)?;
+            self.entry(directory, name, &fs::metadata(directory)?)?;
         }
         let mut names = Vec::new();
         for entry in fs::read_dir(directory)? {
@@ -121,39 +159,59 @@ impl<W: Write> Writer<'_, W> {
         }
         names.sort_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
         for entry in names {
-            self.entry(&directory.join(&entry), &name.join(&entry))?;
+            let path = directory.join(&entry);
+            if excluded.contains(&path) {
+                continue;
+            }
+            let metadata = fs::symlink_metadata(&path)?;
+            if metadata.is_dir() {
+                self.directory(&path, &name.join(&entry), excluded)?;
+            } else {
+                self.entry(&path, &name.join(&entry), &metadata)?;
+            }
         }
         Ok(())
     }
 
-    fn directory_header(&mut self, directory: &Path, name: &Path) -> io::Result<()> {
-        let mut header = self.header(&fs::symlink_metadata(directory)?);
-        header.set_entry_type(EntryType::Directory);
+    /// Appends one entry, and a directory without its contents. Sockets, pipes and devices are skipped.
+    fn entry(&mut self, path: &Path, name: &Path, metadata: &Metadata) -> io::Result<()> {
+        let mut header = self.header(metadata);
         header.set_size(0);
-        self.builder.append_data(&mut header, with_trailing_slash(name), io::empty())
-    }
-
-    /// Appends one entry. Sockets, pipes and devices are skipped.
-    fn entry(&mut self, path: &Path, name: &Path) -> io::Result<()> {
-        let metadata = fs::symlink_metadata(path)?;
-        let kind = metadata.file_type();
-        if kind.is_dir() {
-            return self.directory(path, name);
+        if metadata.is_dir() {
+            header.set_entry_type(EntryType::Directory);
+            return self.builder.append_data(&mut header, with_trailing_slash(name), io::empty());
         }
-        let mut header = self.header(&metadata);
-        if kind.is_symlink() {
+        if metadata.is_symlink() {
             header.set_entry_type(EntryType::Symlink);
-            header.set_size(0);
             return self.builder.append_link(&mut header, name, fs::read_link(path)?);
         }
-        if kind.is_file() {
-            header.set_entry_type(EntryType::Regular);
-            header.set_size(metadata.len());
-            // Exactly the announced length, even if the file changes meanwhile.
-            let bytes = File::open(path)?.chain(io::repeat(0)).take(metadata.len());
-            return self.builder.append_data(&mut header, name, bytes);
+        if !metadata.is_file() {
+            return Ok(());
         }
-        Ok(())
+        if metadata.nlink() > 1 {
+            let inode = (metadata.dev(), metadata.ino());
+            if let Some(first) = self.linked.get(&inode) {
+                header.set_entry_type(EntryType::Link);
+                return self.builder.append_link(&mut header, name, first);
+            }
+            self.linked.insert(inode, name.to_owned());
+        }
+        header.set_entry_type(EntryType::Regular);
+        header.set_size(metadata.len());
+        // Exactly the announced length, even if the file changes meanwhile.
+        let bytes = self.open(path)?.chain(io::repeat(0)).take(metadata.len());
+        self.builder.append_data(&mut header, name, bytes)
+    }
+
+    fn open(&self, path: &Path) -> io::Result<File> {
+        let Some(owner) = self.required_owner else { return File::open(path) };
+        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::open(path, flags, Mode::empty())?);
+        let found = file.metadata()?;
+        if found.is_file() && found.uid() == owner.uid {
+            return Ok(file);
+        }
+        Err(io::Error::other(format!("{} does not belong to the build user", path.display())))
     }
 
     fn header(&self, metadata: &Metadata) -> Header {
@@ -226,10 +284,6 @@ mod tests {
         fs::set_permissions(root.join("a"), fs::Permissions::from_mode(0o4755)).unwrap();
     }
 
-    fn tree(directory: &Path) -> Tree<'_> {
-        Tree { directory, name: "app", owner: User::FLYNN, timestamps: TimestampPolicy::Zero }
-    }
-
     #[test]
     fn layers_are_reproducible() {
         let dir = tempfile::tempdir().unwrap();
@@ -238,12 +292,13 @@ mod tests {
             let root = dir.path().join(order[0]);
             sample(&root, &order);
             let file = dir.path().join(format!("{}.squashfs", order[0]));
-            layer(&tree(&root), &generated, file).unwrap().layer.id
+            layer(&Tree::app(&root), &HashSet::new(), &generated, file).unwrap().layer.id
         });
         assert_eq!(ids[0], ids[1]);
         fs::write(dir.path().join("a/a"), "other").unwrap();
         let file = dir.path().join("a.squashfs");
-        let changed = layer(&tree(&dir.path().join("a")), &generated, file).unwrap();
+        let changed =
+            layer(&Tree::app(&dir.path().join("a")), &HashSet::new(), &generated, file).unwrap();
         assert_ne!(changed.layer.id, ids[0]);
         assert_eq!(changed.layer.length, fs::metadata(&changed.file).unwrap().len());
     }
@@ -255,7 +310,7 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(dir.path().join("socket")).unwrap());
         let generated = [GeneratedFile { path: "etc/group", text: String::new() }];
         let mut bytes = Vec::new();
-        archive(&tree(dir.path()), &generated, &mut bytes).unwrap();
+        archive(&Tree::app(dir.path()), &HashSet::new(), &generated, &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());
         let mut found = Vec::new();
         for entry in archive.entries().unwrap() {

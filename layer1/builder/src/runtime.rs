@@ -7,7 +7,7 @@
 //! not trusted for that: a recorded layer is reused only if gitreceive mounted it from the previous slug, or if packing
 //! its runtime directory again gives the same digest.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -254,6 +254,13 @@ pub(crate) async fn pack_present(
     pack_all(build, known, present(USED)?, present(TOOLS)?).await
 }
 
+/// The runtimes and tools that buildpacks have listed so far, sorted.
+pub(crate) fn selected(layout: &Layout) -> Vec<String> {
+    let lists = [USED, TOOLS].map(|list| read_list(&layout.runtimes, list).unwrap_or_default());
+    let names = Names::from_iter(lists.into_iter().flatten().flatten());
+    names.into_iter().map(|(name, version)| format!("{name} {version}")).collect()
+}
+
 /// A runtime by name and version.
 type Name = (String, String);
 type Names = BTreeSet<Name>;
@@ -315,7 +322,7 @@ fn pack_layer(runtimes: &Path, name: &str, version: &str, file: PathBuf) -> io::
         (runtimes.join(name).join(version), format!("runtimes/{name}/{version}"));
     let tree =
         Tree { directory: &directory, name: &name, owner: ROOT, timestamps: TimestampPolicy::Zero };
-    pack::layer(&tree, &[], file)
+    pack::layer(&tree, &HashSet::new(), &[], file)
 }
 
 /// Fails on the first line that names no installed runtime.

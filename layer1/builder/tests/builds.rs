@@ -3,6 +3,8 @@
 
 mod builds {
     mod buildpacks;
+    mod dependency_keys;
+    mod dependency_layers;
     mod dockerfiles;
     mod failures;
     mod fakes;

@@ -13,6 +13,10 @@ packs=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$packs/lib/advice.sh"
 # shellcheck source=downloads.sh
 . "$packs/lib/downloads.sh"
+# shellcheck source=dependency-layers.sh
+. "$packs/lib/dependency-layers.sh"
+# shellcheck source=dependency-keys.sh
+. "$packs/lib/dependency-keys.sh"
 # shellcheck source=workspace.sh
 . "$packs/lib/workspace.sh"
 # shellcheck source=tool-versions.sh

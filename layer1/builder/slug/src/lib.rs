@@ -36,6 +36,9 @@ pub const COMPOSE_FILES: [&str; 4] =
     ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 /// Artifact metadata: a JSON list of layers with build-only tools such as compilers, for the app's next build.
 pub const META_TOOLS: &str = "slugbuilder.tools";
+/// Artifact metadata: a JSON list of layers with the app's installed dependencies, for its next build. As metadata of a
+/// layer in the manifest, it marks dependencies and names their install.
+pub const META_DEPENDENCIES: &str = "slugbuilder.dependencies";
 /// Artifact metadata: present if the builder ensured that each runtime and tool layer holds nothing but its runtime.
 pub const META_RUNTIMES_VERIFIED: &str = "slugbuilder.runtimes_verified";
 /// Its value if those layers were also compared with their files. Layers with the earlier value, `true`, may be corrupt.
@@ -46,8 +49,14 @@ pub const META_DEFAULTS: &str = "slugbuilder.defaults";
 pub const DEFAULTS_VARIABLE: &str = "FLYNN_DEFAULTS";
 /// The defaults of a slug without [`META_DEFAULTS`], which version 0.5.0 or an earlier one has built.
 pub const OLD_DEFAULTS: &str = "0.5";
-/// The variable of a build job that lists the IDs of its mounted runtime and tool layers, separated by commas.
+/// The variable of a build job that lists the IDs of its mounted runtime, tool and dependency layers, separated by commas.
 pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";
+/// The variable of a build job with the ID of its image. Dependencies are not reused across images.
+pub const BUILD_IMAGE_VARIABLE: &str = "BUILD_IMAGE_ID";
+/// If a build job has this variable, it writes [`PUBLISHED`] to both output streams when only its caches remain to be saved.
+pub const REPORT_PUBLISHED_VARIABLE: &str = "REPORT_PUBLISHED";
+/// An escape sequence that terminals ignore.
+pub const PUBLISHED: &[u8] = b"\x1b]flynn-published\x07";
 
 /// The build job's variable with the cluster's CA certificate.
 pub const CLUSTER_CA_VARIABLE: &str = "CLUSTER_CA_CERT";

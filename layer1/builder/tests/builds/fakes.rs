@@ -20,6 +20,7 @@ pub(crate) struct Fakes {
     pub artifacts: Arc<Mutex<Vec<Value>>>,
     pub authorizations: Arc<Mutex<Vec<String>>>,
     pub puts: Arc<Mutex<Vec<String>>>,
+    pub gets: Arc<Mutex<Vec<String>>>,
     /// How many PUTs are still to be refused.
     pub refusals: Arc<Mutex<u32>>,
 }
@@ -48,6 +49,9 @@ async fn handle(State(fakes): State<Fakes>, request: Request<Body>) -> Response 
         fakes.authorizations.lock().unwrap().push(value.to_str().unwrap().to_owned());
     }
     let body = to_bytes(body, 1 << 30).await.unwrap();
+    if parts.method == Method::GET {
+        fakes.gets.lock().unwrap().push(name.clone());
+    }
     match parts.method {
         Method::PUT => {
             let mut refusals = fakes.refusals.lock().unwrap();

@@ -15,6 +15,9 @@ use super::{
 };
 use crate::error::Result;
 
+/// Metadata of a slug: the layers with the dependencies that its build installed, as JSON.
+pub(crate) const META_DEPENDENCIES: &str = "slugbuilder.dependencies";
+
 const COLUMNS: &str = "artifacts.id::text AS id, type, uri, meta, manifest, hashes, size, layer_url_template, \
      artifacts.created_at";
 
@@ -183,8 +186,8 @@ pub(crate) async fn lock_and_check_use(change: &Change<'_>, url: &str) -> Result
     let by_tar = name.ends_with(".json").then(|| json!({ "meta": { "tar.layer_id": id } }));
     let by_tar = by_tar.map(with_layer).map(Jsonb);
     let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND (manifest @> $2 OR manifest @> $3 \
-         OR split_part(uri, '#', 1) = split_part($1, '#', 1)) LIMIT 1";
-    exists(change.tx(), query, &[&url, &Jsonb(&by_id), &by_tar]).await
+         OR split_part(uri, '#', 1) = split_part($1, '#', 1) OR strpos(meta ->> $4, $5) > 0) LIMIT 1";
+    exists(change.tx(), query, &[&url, &Jsonb(&by_id), &by_tar, &META_DEPENDENCIES, &id]).await
 }
 
 /// Whether any release or deleted project uses the image. The lock makes new releases with this image wait, and refuse
@@ -204,9 +207,10 @@ pub(crate) async fn delete(change: &Change<'_>, image: &Artifact) -> Result<()> 
     execute(change.tx(), query, &[&rows::text_of(image.id.as_ref())]).await
 }
 
-/// Whether any image that is not deleted has the layer.
+/// Whether any image that is not deleted has the layer, or keeps it for the next build.
 pub(crate) async fn uses_layer(db: &impl Db, id: &str) -> Result<bool> {
     let with_layer = json!({ "rootfs": [{ "layers": [{ "id": id }] }] });
-    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND manifest @> $1 LIMIT 1";
-    exists(db, query, &[&Jsonb(&with_layer)]).await
+    let query = "SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND manifest @> $1 \
+         UNION ALL SELECT 1 FROM artifacts WHERE deleted_at IS NULL AND strpos(meta ->> $2, $3) > 0 LIMIT 1";
+    exists(db, query, &[&Jsonb(&with_layer), &META_DEPENDENCIES, &id]).await
 }

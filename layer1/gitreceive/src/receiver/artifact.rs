@@ -38,7 +38,8 @@ pub(crate) async fn build(
         build_checked(&context, source, terminal, shutdown).await
     };
     match building.await {
-        Ok(artifact) => Ok(artifact),
+        // Only buildpacks save their caches after publishing.
+        Ok((artifact, _)) => Ok(artifact),
         Err(error) => Err(access.explain(error).await),
     }
 }
@@ -72,6 +73,7 @@ async fn prepare<'a>(
         settings,
         controller: access.controller.clone(),
         platform: access.platform.clone(),
+        push_build: None,
         order,
         target,
         stack: Stack::of(None)?,

@@ -71,33 +71,89 @@ pub(super) async fn send(
 
 /// Passes the output on until the job has ended.
 pub(super) async fn listen(
-    mut reader: ReadHalf<Upgraded>,
+    reader: ReadHalf<Upgraded>,
     terminal: &mut Terminal,
 ) -> Result<(), JobError> {
-    let (mut buffer, mut reason, mut tail) = (BytesMut::new(), None, Tail::default());
-    loop {
-        while let Some(frame) = ServerFrame::decode(&mut buffer)? {
-            match frame {
+    Listener::new(reader, false).until_exit(terminal).await
+}
+
+/// The output of a job.
+#[derive(Debug)]
+pub(super) struct Listener {
+    reader: ReadHalf<Upgraded>,
+    /// Whether the output may have the builder's mark. Other jobs' output is passed on unchanged.
+    is_build: bool,
+    buffer: BytesMut,
+    reason: Option<String>,
+    tail: Tail,
+}
+
+/// Where a [`Listener`] has stopped reading.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// Both streams had the builder's mark: the artifact exists.
+    Published,
+    Exited,
+}
+
+impl Listener {
+    pub(super) fn new(reader: ReadHalf<Upgraded>, is_build: bool) -> Self {
+        Self { reader, is_build, buffer: BytesMut::new(), reason: None, tail: Tail::default() }
+    }
+
+    pub(super) async fn until_exit(&mut self, terminal: &mut Terminal) -> Result<(), JobError> {
+        while self.until_progress(terminal).await? != Progress::Exited {}
+        Ok(())
+    }
+
+    /// Passes the output on. A mark that is split between frames is missed, which only means waiting for the exit.
+    pub(super) async fn until_progress(
+        &mut self,
+        terminal: &mut Terminal,
+    ) -> Result<Progress, JobError> {
+        let mut is_marked = [false; 2];
+        while is_marked != [true; 2] {
+            match self.next_frame().await? {
                 ServerFrame::Data(Stream::Stdout, bytes) => {
-                    keep_end(&mut tail.both, &bytes);
-                    terminal.output(&bytes).await;
+                    let bytes = self.without_mark(&bytes, &mut is_marked[0]);
+                    keep_end(&mut self.tail.both, bytes);
+                    terminal.output(bytes).await;
                 }
                 ServerFrame::Data(Stream::Stderr, bytes) => {
-                    keep_end(&mut tail.both, &bytes);
-                    keep_end(&mut tail.stderr, &bytes);
-                    terminal.error_output(&bytes).await;
+                    let bytes = self.without_mark(&bytes, &mut is_marked[1]);
+                    keep_end(&mut self.tail.both, bytes);
+                    keep_end(&mut self.tail.stderr, bytes);
+                    terminal.error_output(bytes).await;
                 }
                 ServerFrame::Data(Stream::Init, bytes) => {
                     let text = String::from_utf8_lossy(&bytes).trim().to_owned();
-                    reason = Some(text).filter(|text| !text.is_empty());
+                    self.reason = Some(text).filter(|text| !text.is_empty());
                 }
-                ServerFrame::Exit(0) => return Ok(()),
-                ServerFrame::Exit(status) => return Err(JobError::Exit { status, reason, tail }),
+                ServerFrame::Exit(0) => return Ok(Progress::Exited),
+                ServerFrame::Exit(status) => {
+                    let tail = std::mem::take(&mut self.tail);
+                    return Err(JobError::Exit { status, reason: self.reason.take(), tail });
+                }
                 ServerFrame::Error(text) => return Err(JobError::Host(text)),
             }
         }
-        if reader.read_buf(&mut buffer).await? == 0 {
-            return Err(JobError::Lost);
+        Ok(Progress::Published)
+    }
+
+    async fn next_frame(&mut self) -> Result<ServerFrame, JobError> {
+        loop {
+            if let Some(frame) = ServerFrame::decode(&mut self.buffer)? {
+                return Ok(frame);
+            }
+            if self.reader.read_buf(&mut self.buffer).await? == 0 {
+                return Err(JobError::Lost);
+            }
         }
+    }
+
+    fn without_mark<'a>(&self, bytes: &'a [u8], is_marked: &mut bool) -> &'a [u8] {
+        let before = bytes.strip_suffix(slug::PUBLISHED).filter(|_| self.is_build);
+        *is_marked |= before.is_some();
+        before.unwrap_or(bytes)
     }
 }

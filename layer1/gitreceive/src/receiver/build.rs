@@ -14,10 +14,10 @@ use kit_clock::{Clock as _, SystemClock};
 use kit_http::{ClientError, Upgraded};
 use kit_ids::{AppId, ArtifactId};
 use kit_units::Bytes;
-use tokio::io::{ReadHalf, WriteHalf};
+use tokio::io::WriteHalf;
 use tokio::time::timeout;
 
-use super::attached::{JobError, TERM, listen, send};
+use super::attached::{JobError, Listener, Progress, TERM, send};
 use super::{StageContext, defaults, runtimes, shared};
 use crate::pipe;
 use crate::push_context;
@@ -43,6 +43,8 @@ const SCRATCH: Bytes = Bytes::gib(8);
 const FILLED_IN_SCRATCH: i64 = 100 << 20;
 /// How long a build job has to end by itself.
 const GRACE: Duration = Duration::from_secs(3);
+/// How long a push waits for the caches without saying so.
+const UNNOTICED: Duration = Duration::from_secs(1);
 /// How long stopping it through the controller may take.
 pub(super) const STOPPING: Duration = Duration::from_secs(8);
 
@@ -75,14 +77,33 @@ pub(crate) enum BuildError {
     Cancelled,
 }
 
-/// Builds, or stops the build job when `shutdown` resolves.
+/// A build job that has published its artifact and is saving its caches.
+#[derive(Debug)]
+pub(super) struct SavingCaches(Listener);
+
+impl SavingCaches {
+    /// Waits for the job's exit, so that the app's next build finds the caches. A failure only costs that build time.
+    pub(super) async fn wait(mut self, terminal: &mut Terminal) {
+        let mut exit = timeout(UNNOTICED, self.0.until_exit(terminal)).await;
+        if exit.is_err() {
+            terminal.print_line("-----> Saving the build cache...").await;
+            exit = Ok(self.0.until_exit(terminal).await);
+        }
+        if let Ok(Err(error)) = exit {
+            let line = format!("-----> WARN: the build cache may not have been saved: {error}");
+            terminal.print_line(&line).await;
+        }
+    }
+}
+
+/// Builds until the artifact exists, or stops the build job when `shutdown` resolves.
 pub(super) async fn run(
     context: &StageContext<'_>,
     slug: &ArtifactId,
     source: Source,
     terminal: &mut Terminal,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(), BuildError> {
+) -> Result<Option<SavingCaches>, BuildError> {
     for name in context.env().keys().filter(|name| !is_file_name(name)) {
         terminal
             .print_line(&format!(
@@ -105,6 +126,7 @@ pub(super) async fn run(
         None => runtimes::mounts(context, slug).await,
     };
     let mut request = request(context, slug, mounts.images.clone())?;
+    super::host_cache::request(context, &mut request);
     request.env.extend(mounts.variables());
     request.env.extend(defaults.map(defaults::variable));
     request.env.extend(cluster_ca(&context.platform).await);
@@ -126,7 +148,8 @@ pub(super) async fn run(
     let outcome = match connection {
         Ok(connection) => {
             let (reader, mut writer) = tokio::io::split(connection);
-            let talk = talk(reader, &mut writer, env, source, terminal);
+            let mut listener = Listener::new(reader, true);
+            let talk = talk(&mut listener, &mut writer, env, source, terminal);
             let outcome = tokio::select! {
                 () = &mut shutdown => Err(BuildError::Cancelled),
                 outcome = talk => outcome,
@@ -136,6 +159,7 @@ pub(super) async fn run(
                 drop(timeout(GRACE, send(&mut writer, &ClientFrame::Signal(TERM))).await);
             }
             outcome
+                .map(|progress| (progress == Progress::Published).then_some(SavingCaches(listener)))
         }
         Err(error) => Err(error),
     };
@@ -181,10 +205,12 @@ fn request(
 ) -> Result<NewJob, BuildError> {
     let image =
         context.method.builder(context.stack, context.settings).map_err(BuildError::Image)?;
+    let mut env = env(context, slug)?;
+    env.insert(slug::BUILD_IMAGE_VARIABLE.to_owned(), image.to_string());
     Ok(NewJob {
         // The builder's image is on top, so that no layer of an earlier build replaces its files.
         artifacts: runtimes.into_iter().chain([image]).collect(),
-        env: env(context, slug)?,
+        env,
         profiles: context.method.profiles(),
         ..job(context.settings, context.target.release.as_ref(), slug)?
     })
@@ -253,6 +279,7 @@ fn env(
     set("BUILD_CACHE_URL", &format!("{}/{app}-cache.tgz", settings.blobstore_url()));
     set("CONTROLLER_KEY", &token(context, slug)?);
     if context.method == super::Method::Buildpack {
+        set(slug::REPORT_PUBLISHED_VARIABLE, "true");
         set(&format!("{BUILD_ENV}{}", slug::VOLUMES_VARIABLE), &volume_paths(context));
         let paths = context.target.release.as_ref().map(app_paths).unwrap_or_default();
         if !paths.is_empty() {
@@ -325,15 +352,15 @@ fn resources(settings: &Settings, release: Option<&Release>) -> Resources {
     resources
 }
 
-/// Sends the source and passes the output on until the job has ended.
+/// Sends the source and passes the output on until the job has published its artifact or exited.
 async fn talk(
-    reader: ReadHalf<Upgraded>,
+    listener: &mut Listener,
     writer: &mut WriteHalf<Upgraded>,
     env: BTreeMap<String, String>,
     source: Source,
     terminal: &mut Terminal,
-) -> Result<(), BuildError> {
-    let mut listening = std::pin::pin!(listen(reader, terminal));
+) -> Result<Progress, BuildError> {
+    let mut listening = std::pin::pin!(listener.until_progress(terminal));
     let sent = tokio::select! {
         outcome = &mut listening => return Ok(outcome?),
         sent = send_source(writer, env, source) => sent,

@@ -18,6 +18,7 @@ pub(crate) mod fetch_job;
 mod fetching;
 mod follow;
 mod frameworks;
+mod host_cache;
 mod image_files;
 mod method;
 mod phase;
@@ -41,6 +42,7 @@ use kit_http::ClientError;
 use kit_ids::{AppId, ArtifactId};
 use slug::AppJson;
 
+use crate::builds::push::PushBuild;
 use crate::record::Record;
 use crate::repository::{Repositories, Repository, RepositoryError};
 use crate::settings::{Settings, SettingsError};
@@ -49,7 +51,7 @@ use crate::terminal::Terminal;
 use crate::updates::Update;
 use access::Access;
 use attached::JobError;
-use build::BuildError;
+use build::{BuildError, SavingCaches};
 use image_files::ImageFiles;
 use method::Method;
 use stack::Stack;
@@ -157,6 +159,10 @@ pub(crate) enum ReceiveError {
     JobStart { text: String, failure: Option<Box<Failure>> },
     #[error("the push was stopped: {0}. A deployment that has already started continues")]
     Denied(String),
+    #[error(
+        "the push was stopped, because its build was canceled or has expired: see `flynn build {0}`"
+    )]
+    BuildLost(i64),
     #[error("cancelled")]
     Cancelled,
 }
@@ -183,6 +189,8 @@ struct StageContext<'a> {
     controller: Client,
     /// With gitreceive's own credential, for build jobs and artifacts.
     platform: Client,
+    /// The ID of a push's build. The controller knows that of an unattended build from its token.
+    push_build: Option<String>,
     order: Order,
     target: Target,
     stack: Stack,
@@ -229,9 +237,11 @@ pub(crate) async fn receive(
     order: Order,
     source: Source,
     push: Option<Push<'_>>,
+    build: Option<PushBuild>,
     terminal: &mut Terminal,
 ) -> Result<(), ReceiveError> {
-    let access = Access::new(settings.controller()?, push.map(|push| push.requester), &order.app);
+    let requester = push.map(|push| push.requester);
+    let access = Access::new(settings.controller()?, requester, &order.app).with_build(build);
     match stages(settings, &access, order, source, push, terminal).await {
         Ok(()) => Ok(()),
         Err(error) => Err(access.explain(error).await),
@@ -272,26 +282,40 @@ async fn stages(
     }
     let preparing = prepare(settings, access, (order, target), &source, terminal);
     let context = unless(shutdown.as_mut(), preparing).await?;
-    let slug = build_checked(&context, source, terminal, shutdown.as_mut()).await?;
-    rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await
+    let (slug, saving) = build_checked(&context, source, terminal, shutdown.as_mut()).await?;
+    let deployed = rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await;
+    if let Some(saving) = saving {
+        if !matches!(deployed, Err(ReceiveError::Cancelled)) {
+            // `shutdown` may have completed during a postdeploy script.
+            tokio::select! {
+                () = interrupted(access) => {}
+                () = saving.wait(terminal) => {}
+            }
+        }
+        token::revoke(&context, &slug).await;
+    }
+    deployed
 }
 
-/// Runs the build job, and returns the artifact once its layers are checked.
+/// Runs the build job, and returns the artifact once its layers are checked. If the job is still saving its caches,
+/// the caller has to revoke its token.
 async fn build_checked(
     context: &StageContext<'_>,
     source: Source,
     terminal: &mut Terminal,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-) -> Result<ArtifactId, ReceiveError> {
+) -> Result<(ArtifactId, Option<SavingCaches>), ReceiveError> {
     let slug = ArtifactId::random();
     let built = build::run(context, &slug, source, terminal, shutdown.as_mut()).await;
     terminal.end_line().await;
     let checked = match built {
-        Ok(()) => unless(shutdown, token::check_layers(context, &slug)).await,
+        Ok(saving) => unless(shutdown, token::check_layers(context, &slug)).await.map(|()| saving),
         Err(error) => Err(failure::from_build(error)),
     };
-    token::revoke(context, &slug).await;
-    checked.map(|()| slug)
+    if !matches!(checked, Ok(Some(_))) {
+        token::revoke(context, &slug).await;
+    }
+    checked.map(|saving| (slug, saving))
 }
 
 /// Completes when this process is asked to end, or its requester loses access.
@@ -367,6 +391,7 @@ async fn prepare<'a>(
         settings,
         controller,
         platform,
+        push_build: access.build.as_ref().map(|build| build.id.clone()),
         order,
         target,
         stack,

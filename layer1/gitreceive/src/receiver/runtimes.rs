@@ -1,5 +1,5 @@
-//! The previous build's runtimes and tools: the lower layers of the app's slug, and the layers in its artifact's
-//! metadata. The next build job gets them as images, so its host mounts them and nothing has to be unpacked.
+//! The previous build's runtimes, tools and dependencies: the lower layers of the app's slug, and the layers in its
+//! artifact's metadata. The next build job gets them as images, so its host mounts them and nothing has to be unpacked.
 
 use std::collections::BTreeMap;
 
@@ -97,28 +97,41 @@ async fn find_mounts(
     if slug.architecture().unwrap_or_default() != Architecture::NATIVE {
         return Ok(Mounts::default());
     }
-    let (store, mut tools) = (context.settings.anonymous_blobstore()?, Vec::new());
-    for layer in tools_of(&slug) {
-        // No slug references these, so they may have been deleted, and the controller has not checked their owner.
-        if token::is_own(context, &store, build, &layer).await? {
-            tools.push(layer);
-        }
-    }
-    Mounts::new(context, &context.target.id, tools, runtimes_of(&slug)).await
+    let tools = own_layers(context, build, listed(&slug, slug::META_TOOLS)).await?;
+    let mut layers = runtimes_of(&slug);
+    layers.extend(own_layers(context, build, listed(&slug, slug::META_DEPENDENCIES)).await?);
+    Mounts::new(context, &context.target.id, tools, layers).await
 }
 
-/// All layers of a slug but the app's own, which is on top.
+/// Layers in metadata may have been deleted, and those of a promoted slug are another app's.
+async fn own_layers(
+    context: &StageContext<'_>,
+    build: &ArtifactId,
+    layers: Vec<Layer>,
+) -> Result<Vec<Layer>, ReceiveError> {
+    let store = context.settings.anonymous_blobstore()?;
+    let mut own = Vec::new();
+    for layer in layers {
+        if token::is_own(context, &store, build, &layer).await? {
+            own.push(layer);
+        }
+    }
+    Ok(own)
+}
+
+/// All layers of a slug but its dependencies and the app's own, which is on top.
 fn runtimes_of(slug: &Artifact) -> Vec<Layer> {
     let manifest = slug.manifest.clone().unwrap_or_default();
     let manifest: ImageManifest = serde_json::from_value(manifest).unwrap_or_default();
     let mut layers: Vec<Layer> = manifest.layers().cloned().collect();
     layers.pop();
+    layers.retain(|layer| !layer.meta.contains_key(slug::META_DEPENDENCIES));
     layers
 }
 
-pub(super) fn tools_of(slug: &Artifact) -> Vec<Layer> {
-    let stated = slug.meta.get(slug::META_TOOLS);
-    stated.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+/// The layers that a slug lists under a key of its metadata.
+pub(super) fn listed(slug: &Artifact, key: &str) -> Vec<Layer> {
+    slug.meta.get(key).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
 /// Creates an artifact of these layers, or finds the existing one. With `goes_with_slugs` it is garbage collected like

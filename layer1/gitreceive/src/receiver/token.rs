@@ -23,7 +23,9 @@ pub(super) async fn check_layers(
     let manifest: ImageManifest = serde_json::from_value(slug.manifest.clone().unwrap_or_default())
         .map_err(ReceiveError::Manifest)?;
     let layers = manifest.rootfs.into_iter().flat_map(|rootfs| rootfs.layers);
-    let layers: Vec<Layer> = layers.chain(runtimes::tools_of(&slug)).collect();
+    let listed =
+        [slug::META_TOOLS, slug::META_DEPENDENCIES].map(|key| runtimes::listed(&slug, key));
+    let layers: Vec<Layer> = layers.chain(listed.into_iter().flatten()).collect();
     let store = context.settings.anonymous_blobstore()?;
     for layer in layers {
         if !is_own(context, &store, id, &layer).await? {

@@ -25,6 +25,14 @@ const LAYER_ATTRIBUTES: u64 = ATTR_RDONLY | ATTR_NOSUID | ATTR_NODEV;
 /// Maximum length of the options of mount(2): one page of the smallest size.
 const CLASSIC_OPTIONS_MAX: usize = 4095;
 
+/// Whether directories of the layers can be renamed. Builds depend on that to reuse their dependencies without copying.
+/// The kernel refuses it for a daemon in a user namespace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Redirects {
+    On,
+    KernelDefault,
+}
+
 /// The parts of a job's root.
 pub(crate) struct Overlay<'a> {
     /// Ordered from the bottom up.
@@ -42,10 +50,13 @@ pub(crate) fn mount_overlay(overlay: &Overlay<'_>) -> Result<PathBuf, SetupError
     }
     overlay.prepare_scratch().step("preparing the scratch directory")?;
     let mut failure = None;
-    for way in overlay.ways() {
-        match overlay.mount_by(*way) {
-            Ok(()) => return Ok(overlay.scratch.join("root")),
-            Err(error) => failure = failure.or(Some(error)),
+    for redirects in [Redirects::On, Redirects::KernelDefault] {
+        failure = None;
+        for way in overlay.ways() {
+            match overlay.mount_by(*way, redirects) {
+                Ok(()) => return Ok(overlay.scratch.join("root")),
+                Err(error) => failure = failure.or(Some(error)),
+            }
         }
     }
     Err(failure
@@ -78,18 +89,18 @@ impl Overlay<'_> {
         }
     }
 
-    fn mount_by(&self, way: LayerMethod) -> Result<(), SetupError> {
+    fn mount_by(&self, way: LayerMethod, redirects: Redirects) -> Result<(), SetupError> {
         match way {
-            LayerMethod::Auto | LayerMethod::Descriptors => self.by_descriptors(),
-            LayerMethod::Paths => self.attached(|paths| self.by_paths(paths)),
-            LayerMethod::Classic => self.attached(|paths| self.classic(paths.len())),
+            LayerMethod::Auto | LayerMethod::Descriptors => self.by_descriptors(redirects),
+            LayerMethod::Paths => self.attached(|paths| self.by_paths(paths, redirects)),
+            LayerMethod::Classic => self.attached(|paths| self.classic(paths.len(), redirects)),
         }
     }
 
     /// Passes detached layers to the overlay by descriptors, which must stay open until it is
     /// created.
-    fn by_descriptors(&self) -> Result<(), SetupError> {
-        let context = self.context()?;
+    fn by_descriptors(&self, redirects: Redirects) -> Result<(), SetupError> {
+        let context = self.context(redirects)?;
         let mut layers = Vec::with_capacity(self.layers.len());
         for layer in self.layers.iter().rev() {
             let tree = mapped_tree(layer, self.ids, LAYER_ATTRIBUTES, false)?;
@@ -100,8 +111,8 @@ impl Overlay<'_> {
         self.create(&context)
     }
 
-    fn by_paths(&self, lowers: &[PathBuf]) -> Result<(), SetupError> {
-        let context = self.context()?;
+    fn by_paths(&self, lowers: &[PathBuf], redirects: Redirects) -> Result<(), SetupError> {
+        let context = self.context(redirects)?;
         for lower in lowers.iter().rev() {
             fsconfig_set_string(context.as_fd(), "lowerdir+", lower.as_path())
                 .step_with(|| format!("adding layer {}", lower.display()))?;
@@ -109,18 +120,22 @@ impl Overlay<'_> {
         self.create(&context)
     }
 
-    fn classic(&self, layers: usize) -> Result<(), SetupError> {
+    fn classic(&self, layers: usize, redirects: Redirects) -> Result<(), SetupError> {
         let directory = fs::File::open(self.scratch.join("lower")).step("preparing the layers")?;
-        let options = classic_options(directory.as_raw_fd(), layers, self.scratch)?;
+        let options = classic_options(directory.as_raw_fd(), layers, self.scratch, redirects)?;
         let options = CString::new(options).map_err(io::Error::from).step("mounting the root")?;
         let flags = MountFlags::NOSUID | MountFlags::NODEV;
         mount("overlay", self.scratch.join("root"), "overlay", flags, Some(options.as_c_str()))
             .step("mounting the root")
     }
 
-    fn context(&self) -> Result<OwnedFd, SetupError> {
+    fn context(&self, redirects: Redirects) -> Result<OwnedFd, SetupError> {
         let context = fsopen("overlay", FsOpenFlags::FSOPEN_CLOEXEC).step("opening overlayfs")?;
         fsconfig_set_string(context.as_fd(), "source", "overlay").step("naming the root")?;
+        if redirects == Redirects::On {
+            fsconfig_set_string(context.as_fd(), "redirect_dir", "on")
+                .step("enabling redirects")?;
+        }
         Ok(context)
     }
 
@@ -181,13 +196,19 @@ impl Overlay<'_> {
 /// The options of mount(2) for the layers that are attached in the open directory `lower`. Full paths would overflow
 /// the options at about 40 layers. Relative ones would need another working directory, which all threads of the
 /// daemon share when it probes the kernel.
-fn classic_options(lower: RawFd, layers: usize, scratch: &Path) -> Result<String, SetupError> {
+fn classic_options(
+    lower: RawFd,
+    layers: usize,
+    scratch: &Path,
+    redirects: Redirects,
+) -> Result<String, SetupError> {
     let paths: Vec<_> = (0..layers).rev().map(|at| format!("/proc/self/fd/{lower}/{at}")).collect();
     let options = format!(
-        "lowerdir={},upperdir={},workdir={}",
+        "lowerdir={},upperdir={},workdir={}{}",
         paths.join(":"),
         scratch.join("upper").display(),
-        scratch.join("work").display()
+        scratch.join("work").display(),
+        if redirects == Redirects::On { ",redirect_dir=on" } else { "" }
     );
     if options.len() > CLASSIC_OPTIONS_MAX {
         let reason = format!(
@@ -219,9 +240,9 @@ mod tests {
     #[test]
     fn the_largest_image_fits_into_one_page_of_options() {
         let scratch = Path::new("/var/lib/flynn").join("x".repeat(400));
-        let options = classic_options(1023, MAX_LAYERS, &scratch).unwrap();
+        let options = classic_options(1023, MAX_LAYERS, &scratch, Redirects::On).unwrap();
         assert!(options.starts_with("lowerdir=/proc/self/fd/1023/126:/proc/self/fd/1023/125:"));
-        let error = classic_options(1023, 256, &scratch).unwrap_err().report();
+        let error = classic_options(1023, 256, &scratch, Redirects::On).unwrap_err().report();
         assert!(error.contains("at most 127"), "{error}");
     }
 }

@@ -29,6 +29,12 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Metadata of a slug: the layers with tools that the app's next build mounts, as JSON.
 const META_TOOLS: &str = "slugbuilder.tools";
 
+/// The layers with installed dependencies that the app's next build mounts. They stay as long as the slug.
+pub(crate) fn dependencies_of(slug: &Artifact) -> Vec<Layer> {
+    let listed = slug.meta.get(store::artifacts::META_DEPENDENCIES);
+    listed.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
 /// A client of the blob store.
 pub(crate) fn client(
     key: &str,
@@ -84,9 +90,10 @@ pub(super) async fn are_readable_with(
     else {
         return Ok(false);
     };
-    let tools: Vec<Layer> = serde_json::from_str(tools).unwrap_or_default();
+    let mut for_builds: Vec<Layer> = serde_json::from_str(tools).unwrap_or_default();
+    for_builds.extend(dependencies_of(slug));
     let blobs = client("", config.discoverd.as_ref()).map_err(|error| Error::internal(&error))?;
-    for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers).chain(&tools) {
+    for layer in manifest.rootfs.iter().flat_map(|rootfs| &rootfs.layers).chain(&for_builds) {
         let id = layer.id.as_str();
         let request = Request::new(Method::HEAD, &template.replace("{id}", id));
         let request = request

@@ -160,7 +160,9 @@ async fn files_of(db: &impl GenericClient, image: &Artifact) -> Result<Vec<Strin
     // Ids become paths of a DELETE. A stored manifest with other ids cannot be read, and its layers stay.
     let manifest = image.manifest.clone().unwrap_or_default();
     let manifest: ImageManifest = serde_json::from_value(manifest).unwrap_or_default();
-    for layer in manifest.rootfs.into_iter().flat_map(|rootfs| rootfs.layers) {
+    let mut dependencies = artifacts::layers::dependencies_of(image);
+    dependencies.retain(|install| manifest.layers().all(|layer| layer.id != install.id));
+    for layer in manifest.rootfs.into_iter().flat_map(|rootfs| rootfs.layers).chain(dependencies) {
         if store::artifacts::uses_layer(db, layer.id.as_str()).await? {
             continue;
         }

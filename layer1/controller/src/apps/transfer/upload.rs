@@ -36,9 +36,13 @@ const MAX_LAYERS: usize = 256;
 /// The limit for all layers of an artifact, which is a build's quota.
 const MAX_BYTES: u64 = 32 << 30;
 const HASH: HashAlgorithm = HashAlgorithm::Sha512_256;
-/// Metadata that the platform trusts. The last two name layers that gitreceive mounts in the app's next build.
-const TRUSTED_META: [&str; 3] =
-    [META_SYSTEM_IMAGE, "slugbuilder.runtimes_verified", "slugbuilder.tools"];
+/// Metadata that the platform trusts. All but the first name layers that gitreceive mounts in the app's next build.
+const TRUSTED_META: [&str; 4] = [
+    META_SYSTEM_IMAGE,
+    "slugbuilder.runtimes_verified",
+    "slugbuilder.tools",
+    crate::store::artifacts::META_DEPENDENCIES,
+];
 /// Names a file of the registry that is deleted with the layer.
 const META_TAR_LAYER: &str = "tar.layer_id";
 
