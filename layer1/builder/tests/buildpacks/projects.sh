@@ -112,7 +112,8 @@ test_a_member_without_siblings_gets_the_lock_file() {
   put backend/pyproject.toml '[project]' 'name = "app"'
   build_member backend
   contains "$(cat "$TMPDIR/output")" 'member of the workspace of uv.lock. Jobs start in /app/backend.'
-  same "$(value 04-python 'uv() { echo "$PWD $1 $2"; }; python=python; install_dependencies')" "$app/backend sync --frozen"
+  same "$(value 04-python 'request() { echo restored; }; finish_packages() { :; }; uv() { echo "$PWD $1 $2"; }
+    python=python uv_bin=uv; install_dependencies')" "$app/backend sync --frozen"
 }
 
 test_a_directory_outside_the_workspace_stays_alone() {
@@ -177,7 +178,7 @@ test_a_member_that_depends_on_its_place_is_not_moved() {
 }
 
 test_a_project_with_a_build_system_is_installed() {
-  install='uv() { echo "$*"; }; install_dependencies'
+  install='uv() { echo "$*"; }; python=python uv_bin=uv; install_dependencies'
   put pyproject.toml '[project]'
   lacks "$(value 04-python "$install")" --editable
   put pyproject.toml '[project]' '[build-system]'
@@ -261,7 +262,7 @@ test_python_patch_releases_are_matched() {
 test_flask_gets_a_production_server() {
   put app.py 'from flask import Flask' 'app = Flask("a")'
   mkdir -p .venv/lib/python3.13/site-packages
-  choose='uv() { echo "uv $*"; }; find_app; install_server; default_command >"$cache/python-command"'
+  choose='uv() { echo "uv $*"; }; python=python; find_app; install_server; default_command >"$cache/python-command"'
   contains "$(value 04-python "$choose")" 'uv pip install --no-config gunicorn'
   contains "$(web 04-python)" 'gunicorn --bind 0.0.0.0:$PORT'
   contains "$(cat "$TMPDIR/stderr")" 'No Procfile, so the web process runs: gunicorn'

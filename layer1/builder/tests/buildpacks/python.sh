@@ -190,4 +190,113 @@ test_sites_are_built() {
   same "$("$packs/04-python/bin/detect" "$app")" ''
 }
 
+python_key() { value 04-python "$print_key; python=\${PYTHON:-python} uv_bin=uv; install_dependencies"; }
+
+test_the_key_covers_requirements() {
+  put requirements.txt '-r deps/base.txt # shared' $'a[x] == 1 \\' '  --hash=sha256:00' '--extra-index-url https://example.com/simple' \
+    "b @ git+https://example.com/b@$(printf %040d 1)" './wheels/c-1-py3-none-any.whl ; python_version > "3"'
+  put deps/base.txt '--constraint=limits.txt' '-r ../requirements.txt'
+  put deps/limits.txt 'd<2'
+  put wheels/c-1-py3-none-any.whl ''
+  check_keys python_key <<'CASES'
+same|put app.py 'import a'
+same|put deps/dev.txt pytest
+same|put bin/post_compile true
+other|echo e >>requirements.txt
+other|echo e >>deps/base.txt
+other|echo 'e<2' >>deps/limits.txt
+other|echo >>wheels/c-1-py3-none-any.whl
+other|put .apt/usr/lib/libpq.so ''
+other|put limits.txt 'e<2'; export UV_CONSTRAINT=limits.txt
+other|export DAY=tomorrow
+other|export PYTHON=3.14
+local package|echo '-e .' >>deps/base.txt
+local package|echo '.[web]' >>requirements.txt
+local package|echo libs/e >>requirements.txt
+local package|echo 'e @ file:///app/e' >>requirements.txt
+local package|echo e-1.tar.gz >>requirements.txt
+local package|echo '--find-links wheels' >>requirements.txt
+without a commit|echo '-e git+https://example.com/e@main#egg=e' >>requirements.txt
+without a commit|echo 'e @ https://example.com/e.zip' >>requirements.txt
+includes a URL|echo '-r https://example.com/e.txt' >>requirements.txt
+missing or invalid|rm deps/limits.txt
+UV_FIND_LINKS is set|export UV_FIND_LINKS=wheels
+bin/pre_compile|put bin/pre_compile true
+CASES
+}
+
+test_the_key_covers_python_lock_files() {
+  put pyproject.toml '[project]' 'dependencies = ["a"]'
+  check_keys python_key <<'CASES'
+other|export DAY=tomorrow
+other|echo >>pyproject.toml
+build system|put pyproject.toml '[project]' 'dynamic = ["dependencies"]'
+local package|put pyproject.toml '[project]' '[tool.uv.sources]' 'a = {path = "a"}'
+setup.py|mv pyproject.toml setup.py
+CASES
+  put Pipfile.lock '{}'
+  check_keys python_key <<'CASES'
+other|put Pipfile ''
+other|put Pipfile.lock '{"default": {}}'
+can change|put Pipfile.lock '{"default": {"a": {"path": "."}}}'
+CASES
+  rm Pipfile.lock
+  put poetry.lock ''
+  check_keys python_key <<'CASES'
+same|export DAY=tomorrow
+other|echo >>poetry.lock
+other|echo >>pyproject.toml
+other|put poetry.toml ''
+can change|put poetry.lock '[package.source]' 'type = "directory"'
+plugins|echo '[tool.poetry.requires-plugins]' >>pyproject.toml
+CASES
+  rm poetry.lock
+  put uv.lock '[[package]]' 'name = "b"' 'source = { editable = "b" }'
+  check_keys python_key <<'CASES'
+same|export DAY=tomorrow
+same|put b/b.py ''
+other|echo >>uv.lock
+other|echo >>pyproject.toml
+other|put uv.toml ''
+can change|put uv.lock '[[package]]' 'name = "b"' 'source = { registry = "wheels" }'
+CASES
+}
+
+test_only_complete_pins_outlast_the_day() {
+  install='python=/usr/bin/python3 uv_bin=uv; today() { echo monday; }; install_dependencies'
+  put requirements.txt 'Django==6.0' 'sql.parse==0.5'
+  value 04-python "uv() { mkdir -p $site/{pip-26,django-6.0,sql_parse-0.5,asgiref-3.9}.dist-info; }; $install"
+  lacks "$(PYTHON=/usr/bin/python3 DAY=tuesday python_key)" "$(PYTHON=/usr/bin/python3 DAY=monday python_key)"
+  echo asgiref==3.9 >>requirements.txt
+  monday=$(PYTHON=/usr/bin/python3 DAY=monday python_key)
+  value 04-python "uv() { mkdir -p $site/{pip-26,django-6.0,sql_parse-0.5,asgiref-3.9}.dist-info; }; $install"
+  same "$(PYTHON=/usr/bin/python3 DAY=tuesday python_key)" "$monday"
+}
+
+test_a_restored_layer_gets_the_project_without_the_deploy_key() {
+  put pyproject.toml '[project]' 'dependencies = ["a @ git+ssh://git@example.com/a"]'
+  put uv.lock ''
+  same "$(value 04-python "request() { mkdir -p $site; echo restored; }"'; uv() { echo "$1 $4 $VIRTUAL_ENV"; }
+    forget_key() { echo forgotten; }; python=python uv_bin=uv; install_dependencies')" $'forgotten\n'"sync --quiet $app/.venv"
+}
+
+test_bytecode_is_valid_without_times_and_never_stale() {
+  put "$site/lib/__init__.py" 'print("old")'
+  put "$site/lib/template.py" '{% invalid %}'
+  put "$site/lib/tests/test_lib.py" ''
+  put shop.py 'import lib'
+  compile='python=/usr/bin/python3; touch -d @1 "$TMPDIR/python-packages"; compile_app'
+  same "$(value 04-python "$compile")" ''
+  same "$(find . -name '*.pyc' -printf '%f\n' | cut -d. -f1 | LC_ALL=C sort | xargs)" '__init__ shop'
+  before=$(find . -name '*.pyc' -printf '%i ' -exec cksum {} \;)
+  find . -exec touch -d @0 {} +
+  value 04-python "$compile"
+  same "$(find . -name '*.pyc' -printf '%i ' -exec cksum {} \;)" "$before"
+  output=$(PYTHONPATH=$site /usr/bin/python3 -v -c 'import shop' 2>&1)
+  same "$(grep -cE "code object from '$app/.*\.pyc'" <<<"$output")" 2
+  sed -i s/old/new/ "$site/lib/__init__.py"
+  touch -d @0 "$site/lib/__init__.py"
+  same "$(PYTHONPATH=$site /usr/bin/python3 -c 'import shop')" new
+}
+
 run_tests "$@"

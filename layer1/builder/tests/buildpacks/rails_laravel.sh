@@ -119,4 +119,77 @@ test_thruster_listens_on_the_jobs_port() {
   same "$(port PORT=8080)" ''
 }
 
+ruby_key() { value 02-ruby "$print_key; install_gems"; }
+
+test_the_key_covers_the_gems() {
+  put Gemfile 'ruby file: ".ruby-version"' 'gem "bootsnap", require: false # not `path: "x"`' 'eval_gemfile "gems/web.rb"'
+  put gems/web.rb "eval_gemfile('more.rb')"
+  put gems/more.rb 'gem "puma", github: "puma/puma"'
+  put Gemfile.lock PLATFORMS '  x86_64-linux'
+  check_keys ruby_key <<'CASES'
+same|put app.rb ''
+same|export DAY=tomorrow
+other|echo >>Gemfile
+other|echo >>Gemfile.lock
+other|echo >>gems/more.rb
+other|put .ruby-version 3.3
+other|put vendor/cache/a-1.gem ''
+other|put .apt/usr/lib/libvips.so ''
+local gems|echo gemspec >>Gemfile
+local gems|echo 'gem "a", :path => "a"' >>gems/more.rb
+local gems|printf 'PATH\n  remote: a\n' >>Gemfile.lock
+other files|echo 'Dir["plugins/*"].each { |name| gem name }' >>Gemfile
+other files|echo 'require_relative "versions"' >>Gemfile
+other files|echo 'eval_gemfile "#{name}.rb"' >>Gemfile
+other files|echo 'plugin "bootboot"' >>Gemfile
+from Git|rm Gemfile.lock
+committed|mkdir -p vendor/bundle
+BUNDLE_GEMFILE|export BUNDLE_GEMFILE=Gemfile.next
+CASES
+  rm Gemfile.lock
+  put gems/more.rb 'gem "puma"'
+  check_keys ruby_key <<<'other|export DAY=tomorrow'
+}
+
+php_key() { value 03-php "$print_key; advise_on_composer() { :; }; install_packages"; }
+
+# Usage: edit_json FILE FILTER
+edit_json() { put "$1" "$(jq "$2" "$1")"; }
+
+test_the_key_covers_composers_packages() {
+  put composer.json '{"require": {"a/a": "^1"}, "scripts": {"post-autoload-dump": "a", "post-install-cmd": "b"}}'
+  check_keys php_key <<'CASES'
+other|export DAY=tomorrow
+branches|edit_json composer.json '.require["b/b"] = "dev-main"'
+local packages|edit_json composer.json '.repositories = [{type: "path", url: "packages/*"}]'
+plugin "b/b"|edit_json composer.json '.config["allow-plugins"] = {"a/a": false, "b/b": true}'
+post-update-cmd|edit_json composer.json '.scripts["post-update-cmd"] = "a"'
+CASES
+  put composer.lock '{"packages": [{"name": "a/a", "dist": {"url": "a.zip"}}, {"name": "b/b", "source": {"url": "git@example.com:b"}},' \
+    '{"name": "symfony/flex", "type": "composer-plugin", "dist": {"url": "https://example.com/flex.zip"}}],' \
+    '"packages-dev": [{"name": "c/c", "type": "composer-plugin"}]}'
+  put a.zip ''
+  check_keys php_key <<'CASES'
+same|put src/A.php ''
+same|export DAY=tomorrow
+other|echo >>composer.json
+other|echo >>composer.lock
+other|echo >>a.zip
+other|put auth.json '{}'
+local packages|mkdir a; edit_json composer.lock '.packages[0].dist.url = "a"'
+composer-patches|edit_json composer.lock '.packages += [{name: "cweagans/composer-patches", type: "composer-plugin"}]'
+pre-install-cmd|edit_json composer.json '.scripts["pre-install-cmd"] = "a"'
+post-package-install|edit_json composer.json '.scripts["post-package-install"] = "a"'
+committed|put vendor/composer/installed.json ''
+COMPOSER is set|export COMPOSER=other.json
+CASES
+}
+
+test_restored_packages_get_their_autoloader_without_the_deploy_key() {
+  put composer.json '{"require": {"php": "*"}}'
+  put composer.lock '{}'
+  contains "$(value 03-php 'request() { echo restored; }; forget_key() { echo forgotten; }; composer() { echo "$1 $2"; }
+    install_packages')" $'forgotten\ninstall --optimize-autoloader'
+}
+
 run_tests "$@"

@@ -98,33 +98,6 @@ ruby_conda_install() {
     s,"[^" ]*-conda[a-z0-9_]*-linux-gnu-,",; s,= "/[^" ]*/bin/,= ",; }' "$1"/lib/ruby/*/*/rbconfig.rb
 }
 
-lock_has_platform() { grep -qE "^  (${arch_name[rubygems]}(-gnu)?|ruby)"$'\r?$' Gemfile.lock; }
-
-install_gems() {
-  export BUNDLE_PATH=vendor/bundle BUNDLE_WITHOUT=${BUNDLE_WITHOUT:-development:test} BUNDLE_RETRY=2
-  # Each job may compile a native extension, and nproc reflects the memory limit.
-  export BUNDLE_JOBS=$(($(nproc) < 4 ? $(nproc) : 4))
-  export BUNDLE_APP_CONFIG=$TMPDIR/bundle-config BUNDLE_GLOBAL_GEM_CACHE=true BUNDLE_USER_CACHE=$cache/gems
-  # The installed Bundler can read lock files written by any other version.
-  export BUNDLE_VERSION=system BUNDLE_SILENCE_ROOT_WARNING=1
-  if [ -f Gemfile.lock ]; then
-    export BUNDLE_DEPLOYMENT=1
-    # A lock file written on a Mac, on Windows or on another architecture does not list this machine.
-    lock_has_platform || BUNDLE_DEPLOYMENT='' BUNDLE_FROZEN='' bundle lock --add-platform "${arch_name[rubygems]}"
-  fi
-  if [ -d "$cache/bundle" ] && [ ! -d vendor/bundle ]; then
-    mkdir -p vendor
-    cp -a "$cache/bundle" vendor/bundle
-  fi
-  # Install offline if the repository vendors all gems.
-  if ! compgen -G 'vendor/cache/*.gem' >/dev/null || ! bundle install --quiet --local 2>/dev/null; then
-    bundle install --quiet || fail 'cannot install the gems (see above)'
-  fi
-  bundle clean >/dev/null 2>&1 || true
-  rm -rf "$cache/bundle" vendor/bundle/ruby/*/cache
-  [ ! -d vendor/bundle ] || cp -a vendor/bundle "$cache/bundle"
-}
-
 # Rails loads the adapter of the URL's scheme even if it never connects, so the app must have that gem.
 placeholder_database_url() {
   local gem

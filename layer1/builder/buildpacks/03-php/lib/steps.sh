@@ -4,37 +4,6 @@
 # Debian's Composer would start the stack's PHP, and it uses functions that later versions deprecate.
 composer() { php -d error_reporting='E_ALL & ~E_DEPRECATED' -d memory_limit=-1 -d include_path=.:/usr/share/php /usr/bin/composer "$@"; }
 
-install_packages() {
-  local flags=(--no-dev --no-interaction --no-progress --prefer-dist --optimize-autoloader)
-  if [ ! -f composer.json ]; then
-    echo 'Skipped: there is no composer.json'
-    return 0
-  elif [ ! -s composer.json ] || [ "$(jq length composer.json)" = 0 ]; then
-    echo 'Skipped: composer.json lists no packages'
-    return 0
-  fi
-  export COMPOSER_HOME=$TMPDIR/composer COMPOSER_CACHE_DIR=$cache/composer COMPOSER_ALLOW_SUPERUSER=1 COMPOSER_NO_AUDIT=1
-  if [ -n "${COMPOSER_GITHUB_OAUTH_TOKEN:-}" ]; then
-    mkdir -p "$COMPOSER_HOME"
-    jq -n '{"github-oauth": {"github.com": env.COMPOSER_GITHUB_OAUTH_TOKEN}}' >"$COMPOSER_HOME/auth.json"
-  fi
-  advise_on_composer
-  if [ -f composer.lock ]; then
-    composer install "${flags[@]}" || fail 'Composer failed (see above)'
-  elif [ -f vendor/autoload.php ]; then
-    echo 'Using the committed vendor directory, because there is no composer.lock'
-  else
-    composer update "${flags[@]}" || fail 'Composer failed (see above)'
-  fi
-}
-
-advise_on_composer() {
-  jq -e .require.php composer.json >/dev/null ||
-    advise_if 'your php version' "PHP $minor was chosen by default. To use another version, set require.php in composer.json."
-  [ -f composer.lock ] ||
-    advise_if 'ext-.* missing from your system' 'A package needs an extension: commit composer.lock, or add it to "require" in composer.json.'
-}
-
 run_compile_script() {
   jq -e '.scripts.compile' composer.json >/dev/null 2>&1 || return 0
   step 'Running the compile script of composer.json'

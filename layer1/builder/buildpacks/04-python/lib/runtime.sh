@@ -6,7 +6,10 @@ python_minors=(3.13 3.14 3.11 3.12 3.15 3.10 3.9 3.8 3.16 3.17 3.18 3.19 3.20)
 
 install_uv() {
   local kind=tools
-  export UV_CACHE_DIR=$cache/uv UV_LINK_MODE=copy UV_NO_PROGRESS=1 UV_PYTHON_DOWNLOADS=never
+  export UV_CACHE_DIR=$TMPDIR/uv UV_LINK_MODE=copy UV_NO_PROGRESS=1 UV_PYTHON_DOWNLOADS=never
+  # Bytecode that Python or uv writes would depend on modification times (see bytecode.sh).
+  export PYTHONDONTWRITEBYTECODE=1
+  unset UV_COMPILE_BYTECODE
   # Match pip: pick the best version across all indexes, and honour its index variables.
   export UV_INDEX_STRATEGY=unsafe-best-match
   [ -z "${PIP_INDEX_URL:-}" ] || export UV_DEFAULT_INDEX=${UV_DEFAULT_INDEX:-$PIP_INDEX_URL}
@@ -15,8 +18,8 @@ install_uv() {
   provide "$kind" uv uv '' 'uv_pypi:the Python package index'
   uv_bin=$place/bin
   export PATH=$uv_bin:$PATH
-  # Earlier versions cached uv here.
-  rm -rf "$cache/python-tools"
+  # Earlier versions cached uv and its downloads here.
+  rm -rf "$cache/python-tools" "$cache/uv"
 }
 
 # Whether jobs may call uv.
@@ -113,23 +116,27 @@ python_version_errors() {
     ':[0-9]+: error: .*[^a-z0-9_/](_Py[a-z_]|Py_[a-z])'
 }
 
+# Marks a source's version, so that the runtime replaces one that an earlier version installed without bytecode.
+with_bytecode() { sed -E 's/^[^ ]+/&+pyc/'; }
+
 # python.org publishes no Linux binaries. uv knows the releases of python-build-standalone and their checksums.
 python_standalone_find() {
   UV_PYTHON_DOWNLOADS=manual uv python list --no-config --only-downloads --all-versions --output-format json |
-    jq -r '.[] | select(.implementation == "cpython" and .variant == "default") | .version' | python_match "$1"
+    jq -r '.[] | select(.implementation == "cpython" and .variant == "default") | .version' | python_match "$1" | with_bytecode
 }
 
 python_standalone_install() {
   local directory
   if ! UV_PYTHON_DOWNLOADS=manual UV_HTTP_CONNECT_TIMEOUT=5 UV_HTTP_RETRIES=0 \
-    uv python install --quiet --no-config --no-bin --install-dir "$1.uv" "cpython@$2" 2>"$1.log"; then
-    if grep -qi 'hash mismatch' "$1.log"; then checksum_mismatch "Python $2"; fi
+    uv python install --quiet --no-config --no-bin --install-dir "$1.uv" "cpython@${2%+pyc}" 2>"$1.log"; then
+    if grep -qi 'hash mismatch' "$1.log"; then checksum_mismatch "Python ${2%+pyc}"; fi
     tail -n 3 "$1.log" >&2
     return 1
   fi
   directory=$(find "$1.uv" -mindepth 1 -maxdepth 1 -type d -name 'cpython-*')
   find "$directory/lib" -maxdepth 2 \( -name '_sysconfig*' -o -name '*.pc' \) -type f -exec sed -i "s,$directory,$place,g" {} +
   mv "$directory" "$1"
+  compile_standard_library "$1"
 }
 
 python_debian_open() {
@@ -144,7 +151,7 @@ python_debian_find() {
   [[ $minor = 3.1[13] ]] || return 0
   python_debian_open
   found=$(debian_version "python$minor")
-  [ -z "$(python_match "$1" <<<"${found%%-*}")" ] || echo "$found"
+  [ -z "$(python_match "$1" <<<"${found%%-*}")" ] || with_bytecode <<<"$found"
 }
 
 # Debian installs below usr/, which becomes the root of the runtime.
@@ -161,8 +168,12 @@ python_debian_install() {
   [ ! -d "$root/usr/lib/python3/dist-packages" ] || cp -a "$root/usr/lib/python3/dist-packages/." "$root/usr/lib/python$minor/"
   ln -sfn "python$minor" "$root/usr/bin/python3"
   mv "$root/usr" "$1"
+  compile_standard_library "$1"
 }
 
-python_conda_find() { conda_find python python_match "$1" '^(?!(pip|setuptools|wheel|packaging|ld_impl.*)$)'; }
+python_conda_find() { conda_find python python_match "$1" '^(?!(pip|setuptools|wheel|packaging|ld_impl.*)$)' | with_bytecode; }
 
-python_conda_install() { conda_install "$@"; }
+python_conda_install() {
+  conda_install "$@"
+  compile_standard_library "$1"
+}

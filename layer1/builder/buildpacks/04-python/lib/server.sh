@@ -49,7 +49,9 @@ install_server() {
   esac
   if [ -z "$server" ] || installed "$server"; then return 0; fi
   step "Installing $server, because the app has no production server"
-  uv pip install --no-config "$server"
+  # uv's variables can name files with constraints, which are among the dependencies' inputs.
+  install_layer python-server "${dependency_key:+$(layer_key "$server $(today) $dependency_key $(installed_packages)")}" \
+    add_to_venv uv pip install --no-config "$server"
   is_server_added=true
   # Development servers use threads, so their replacement does too.
   gunicorn+=' --threads 8'

@@ -32,6 +32,7 @@ install_site_dependencies() {
   local file names source
   names=$(any_of "$@")
   source=$(dependency_source)
+  use_download_cache
   for file in {doc,docs}/requirements.txt requirements[-_]{docs,dev}.txt; do
     if grep -qsiE "^($names|furo|myst)" "$file"; then uv pip install --no-config -r "$file"; return; fi
   done
@@ -94,7 +95,7 @@ needs_python() { [ "$kind" != site ] || [ -f Procfile ] || [ -f app.json ] || [ 
 
 # Keeps the runtimes for the next build, but out of the app's jobs.
 remove_python() {
-  rm -rf .venv
+  discard .venv
   sed -nE '/^(python|uv) /p' "$FLYNN_RUNTIMES/used" >>"$FLYNN_RUNTIMES/tools"
   sed -i -E '/^(python|uv) /d' "$FLYNN_RUNTIMES/used"
 }

@@ -1,17 +1,6 @@
 # shellcheck shell=bash
 # The steps of building a Python app, sourced by bin/compile. uv does the work for every kind of project.
 
-create_venv() {
-  local create=(uv venv --quiet --no-config --python "$python" .venv)
-  rm -rf .venv
-  if ! "${create[@]}" --seed; then
-    warn 'Cannot install pip (see above): continuing without it'
-    rm -rf .venv
-    "${create[@]}"
-  fi
-  export VIRTUAL_ENV=$build/.venv UV_PROJECT_ENVIRONMENT=$build/.venv PATH=$build/.venv/bin:$PATH
-}
-
 # The files that can list dependencies. Lock files and pinned versions come first.
 dependency_sources() {
   local name
@@ -42,41 +31,6 @@ run_tool() {
   local interpreter=$python
   if [[ $("$python" -V) = 'Python 3.'[89].* && $1 != pipenv ]]; then interpreter=/usr/bin/python3; fi
   uv tool run --quiet --no-config --python "$interpreter" "$@"
-}
-
-install_dependencies() {
-  local options=()
-  needs_key || forget_key
-  case $(dependency_source) in
-    uv.lock)
-      check_uv_lock
-      if grep -q '^\[tool\.uv\.workspace' pyproject.toml; then options=(--all-packages); fi
-      uv sync --frozen --no-dev "${options[@]}" --python "$python" ;;
-    poetry.lock)
-      run_tool poetry install --no-interaction --no-ansi --only main --no-root
-      install_own_package ;;
-    Pipfile.lock | Pipfile)
-      if [ ! -f Pipfile.lock ]; then
-        PIPENV_YES=1 run_tool pipenv lock
-      elif [ -f Pipfile ] && [[ $(run_tool pipenv verify 2>&1) = *out-of-date* ]]; then
-        warn "Pipfile.lock is outdated, so changes to Pipfile are ignored: run 'pipenv lock' and commit the result"
-      fi
-      run_tool pipenv requirements >"$TMPDIR/requirements.txt"
-      uv pip install --no-config -r - <"$TMPDIR/requirements.txt" ;;
-    pdm.lock)
-      PDM_CHECK_UPDATE=false run_tool pdm export --prod --no-hashes --output "$TMPDIR/requirements.txt"
-      uv pip install --no-config -r - <"$TMPDIR/requirements.txt"
-      install_own_package ;;
-    requirements.txt) uv pip install --no-config -r requirements.txt ;;
-    pylock.toml) uv pip install --no-config -r pylock.toml ;;
-    pyproject.toml)
-      uv pip install --no-config -r pyproject.toml
-      # As with a lock file, uv's rule decides whether the project is a package.
-      if grep -qE '^(\[build-system\]|package *= *true)' pyproject.toml; then install_editable; else install_own_package; fi ;;
-    setup.py) uv pip install --no-config . ;;
-    *) echo 'No dependencies' ;;
-  esac
-  forget_key
 }
 
 # `uv sync --locked` would also refuse a lock file that was created with another index than the build's mirror.
@@ -111,13 +65,17 @@ install_run_commands() {
 download_nltk_data() {
   local names
   [ -f nltk.txt ] || return 0
-  if ! python -c 'import nltk' 2>/dev/null; then
+  if ! has_package nltk; then
     warn_ignored nltk.txt 'nltk is not among the dependencies'
     return 0
   fi
   step 'Downloading the data in nltk.txt'
   read -d '' -ra names <nltk.txt || true
-  python -c 'import nltk, sys; sys.exit(not nltk.download(sys.argv[1:], sys.prefix + "/nltk_data"))' "${names[@]}" ||
+  install_layer nltk "$(layer_key "$(today) $(installed_packages)" nltk.txt)" run_nltk_downloader "${names[@]}"
+}
+
+run_nltk_downloader() {
+  python -c 'import nltk, sys; sys.exit(not nltk.download(sys.argv[1:], sys.prefix + "/nltk_data"))' "$@" ||
     fail 'cannot download the data in nltk.txt (see above)'
 }
 
