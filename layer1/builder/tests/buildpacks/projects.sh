@@ -261,7 +261,7 @@ test_python_patch_releases_are_matched() {
 
 test_flask_gets_a_production_server() {
   put app.py 'from flask import Flask' 'app = Flask("a")'
-  mkdir -p .venv/lib/python3.13/site-packages
+  mkdir -p .venv/{bin,lib/python3.13/site-packages}
   choose='uv() { echo "uv $*"; }; python=python; find_app; install_server; default_command >"$cache/python-command"'
   contains "$(value 04-python "$choose")" 'uv pip install --no-config gunicorn'
   contains "$(web 04-python)" 'gunicorn --bind 0.0.0.0:$PORT'

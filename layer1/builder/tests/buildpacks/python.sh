@@ -12,8 +12,8 @@ add_package() {
 
 # Like `value`, with all libraries of the buildpack and a uv that installs nothing.
 in_python() {
-  mkdir -p "$site"
-  value 04-python 'for name in frameworks old-defaults site; do . "$here/lib/$name.sh"; done; uv() { :; }; '"$1"
+  mkdir -p "$site" .venv/bin
+  value 04-python 'for name in frameworks old-defaults site; do . "$here/lib/$name.sh"; done; uv() { :; }; python=python; '"$1"
 }
 
 # The default command without the address and limits, or the reason why there is none.
@@ -278,6 +278,15 @@ test_a_restored_layer_gets_the_project_without_the_deploy_key() {
   put uv.lock ''
   same "$(value 04-python "request() { mkdir -p $site; echo restored; }"'; uv() { echo "$1 $4 $VIRTUAL_ENV"; }
     forget_key() { echo forgotten; }; python=python uv_bin=uv; install_dependencies')" $'forgotten\n'"sync --quiet $app/.venv"
+}
+
+test_an_added_server_stays_out_of_the_dependencies_layer() {
+  put app.py 'from flask import Flask' 'app = Flask("a")'
+  put "$site/flask/__init__.py" ''
+  in_python "uv() { mkdir $site/gunicorn; install /bin/true .venv/bin/gunicorn; }; find_app; install_server" >/dev/null
+  same "$(cd "$site" && echo *)" 'flask flynn_server.pth'
+  same "$(ls "$(cat "$site/flynn_server.pth")")" gunicorn
+  same "$(realpath .venv/bin/gunicorn)" "$app/.flynn/python-server/bin/gunicorn"
 }
 
 test_bytecode_is_valid_without_times_and_never_stale() {

@@ -10,7 +10,7 @@ install_dependencies() {
   rm -rf .venv
   export VIRTUAL_ENV=$build/.venv UV_PROJECT_ENVIRONMENT=$build/.venv PATH=$build/.venv/bin:$PATH
   choose_dependency_key "$source"
-  install_layer python "$dependency_key" add_to_venv install_third_party "$source"
+  install_layer python "$dependency_key" fill_venv "$source"
   forget_key
   mark_packages
   [ ! -f .venv/outdated-lock ] || warn "Pipfile.lock is outdated, so changes to Pipfile are ignored: run 'pipenv lock' and commit the result"
@@ -50,22 +50,23 @@ record_if_pinned() {
   fi
 }
 
-# Usage: add_to_venv COMMAND…. Runs an installer with the download cache, and leaves reproducible files with bytecode.
-add_to_venv() {
-  local file
+# Usage: fill_venv SOURCE. Installs with the download cache.
+fill_venv() {
   mark_packages
-  UV_CACHE_DIR=$downloads/uv "$@"
+  UV_CACHE_DIR=$downloads/uv install_third_party "$1"
+  finish_packages
+}
+
+# Makes new packages reproducible, and compiles them.
+finish_packages() {
+  local file
   # uv records the times of local packages.
   for file in .venv/lib/python*/site-packages/*.dist-info/uv_cache.json; do
     [ -f "$file" ] || continue
     rm "$file"
     sed -i '/\.dist-info\/uv_cache\.json,/d' "${file%/*}/RECORD"
   done
-  finish_packages
-}
-
-finish_packages() {
-  # The next layer's installer would open this file for writing, and a layer may only add files.
+  # A later run of uv would open this file for writing, which counts as a change of the layer.
   rm -f .venv/.lock
   compile_new_packages
 }
@@ -112,7 +113,7 @@ sync_uv_lock() {
   uv sync --frozen --no-dev "${options[@]}" --python "$python"
 }
 
-# Identifies the environment for the keys of layers that are added to it.
+# Identifies the environment for the keys of layers that depend on it.
 installed_packages() { printf '%s\n' "$python" .venv/lib/python*/site-packages/*.dist-info; }
 
 # For installations that are not a layer, but may be large.

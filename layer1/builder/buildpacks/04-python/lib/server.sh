@@ -4,6 +4,8 @@
 # The router accepts headers of this size.
 gunicorn='gunicorn --bind 0.0.0.0:$PORT --limit-request-field_size 65536 --limit-request-line 0'
 
+server_directory=.flynn/python-server
+
 installed() { [ -x ".venv/bin/$1" ]; }
 
 # Usage: has_package NAME [VERSION_PREFIX]. Whether a distribution is installed.
@@ -49,12 +51,28 @@ install_server() {
   esac
   if [ -z "$server" ] || installed "$server"; then return 0; fi
   step "Installing $server, because the app has no production server"
+  mkdir -p .flynn
   # uv's variables can name files with constraints, which are among the dependencies' inputs.
   install_layer python-server "${dependency_key:+$(layer_key "$server $(today) $dependency_key $(installed_packages)")}" \
-    add_to_venv uv pip install --no-config "$server"
+    install_beside_venv "$server"
+  echo "$build/$server_directory/lib" >"$(echo .venv/lib/python*/site-packages)/flynn_server.pth"
+  find "$server_directory/bin" -type f -exec ln -srf -t .venv/bin {} +
   is_server_added=true
   # Development servers use threads, so their replacement does too.
   gunicorn+=' --threads 8'
+}
+
+# Usage: install_beside_venv PACKAGE. Layers cannot be nested, so what the package adds to .venv moves out of it.
+install_beside_venv() {
+  local before path site=(.venv/lib/python*/site-packages)
+  before=$(find .venv/bin "${site[0]}" -maxdepth 1)
+  UV_CACHE_DIR=$downloads/uv uv pip install --no-config "$1"
+  rm -f .venv/.lock
+  mkdir -p "$server_directory"/{bin,lib}
+  while IFS= read -r path; do
+    mv "$path" "$server_directory/$(cut -d/ -f2 <<<"$path")/"
+  done < <(find .venv/bin "${site[0]}" -maxdepth 1 | grep -vxF "$before")
+  compile_bytecode "$python" "$server_directory/lib"
 }
 
 # Prints the command, and installs the module that it loads, if it needs one.

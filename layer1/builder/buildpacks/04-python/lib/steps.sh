@@ -71,11 +71,13 @@ download_nltk_data() {
   fi
   step 'Downloading the data in nltk.txt'
   read -d '' -ra names <nltk.txt || true
+  mkdir -p .flynn
   install_layer nltk "$(layer_key "$(today) $(installed_packages)" nltk.txt)" run_nltk_downloader "${names[@]}"
+  ln -sr .flynn/nltk_data .venv/
 }
 
 run_nltk_downloader() {
-  python -c 'import nltk, sys; sys.exit(not nltk.download(sys.argv[1:], sys.prefix + "/nltk_data"))' "$@" ||
+  python -c 'import nltk, sys; sys.exit(not nltk.download(sys.argv[1:], ".flynn/nltk_data"))' "$@" ||
     fail 'cannot download the data in nltk.txt (see above)'
 }
 
