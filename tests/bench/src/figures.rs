@@ -59,10 +59,20 @@ impl Series {
 
 /// Processor time of a process in seconds (proc(5): utime and stime of /proc/PID/stat).
 pub(crate) fn processor_time(pid: i32) -> Option<f64> {
+    stat_time(&pid.to_string(), 11)
+}
+
+/// CPU time of the children that this process has waited for, in seconds (cutime and cstime).
+pub(crate) fn children_cpu_time() -> Option<f64> {
+    stat_time("self", 13)
+}
+
+/// The sum of a user time and the system time after it. `field` counts from the process's state.
+fn stat_time(pid: &str, field: usize) -> Option<f64> {
     let text = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let words: Vec<_> = text.rsplit(')').next()?.split_whitespace().collect();
     let number = |at: usize| words.get(at)?.parse::<u64>().ok();
-    Some((number(11)? + number(12)?) as f64 / TICKS_PER_SECOND)
+    Some((number(field)? + number(field + 1)?) as f64 / TICKS_PER_SECOND)
 }
 
 /// Figures with their labels.

@@ -12,12 +12,14 @@ mod placement;
 mod postgres;
 mod proxies;
 mod push;
+mod real_apps;
 mod registry;
 mod router;
 mod runc;
 mod scale;
 mod start;
 mod wake;
+mod working_copy;
 
 use clap::Parser;
 
@@ -106,6 +108,8 @@ enum Bench {
         #[arg(long, default_value_t = 5)]
         rounds: usize,
     },
+    /// Time, CPU time and bytes of pushes of apps with large dependencies, beside buildah
+    RealApps(real_apps::Options),
     /// From a request for a sleeping app to its response, with and without a health check
     Wake {
         /// How many wakes of each app
@@ -131,6 +135,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Peer { volume, port } => postgres::run_peer(volume, port)?,
         Bench::Mariadb { rounds } => mariadb::measure(rounds)?,
         Bench::Push { rounds } => push::measure(rounds),
+        Bench::RealApps(options) => real_apps::measure(&options),
         Bench::Wake { rounds } => wake::measure(rounds),
     }
     Ok(())

@@ -83,22 +83,28 @@ impl Platform {
     /// Imports the system images and bootstraps a bare host, with a minimum uptime of 1 s.
     pub async fn bootstrap(node: Node) -> anyhow::Result<Self> {
         node.import_platform()?;
-        Self::run_bootstrap(node, &[], "1").await
+        Self::bootstrap_with_env(node, &[], &[("MIN_UPTIME", "1")]).await
     }
 
     /// Bootstraps a host that has the system images, with more options and the default minimum uptime.
     pub async fn bootstrap_with(node: Node, options: &[&str]) -> anyhow::Result<Self> {
-        Self::run_bootstrap(node, options, "").await
+        Self::bootstrap_with_env(node, options, &[]).await
     }
 
-    async fn run_bootstrap(node: Node, options: &[&str], min_uptime: &str) -> anyhow::Result<Self> {
+    /// [`bootstrap_with`](Self::bootstrap_with), with more variables for the command.
+    pub async fn bootstrap_with_env(
+        node: Node,
+        options: &[&str],
+        env: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
         let mut command = node.flynn_host(&["bootstrap", "--job-timeout", "120", "--data-dir"])?;
         command.arg(node.data_dir()).args(options).env("CLUSTER_DOMAIN", DOMAIN);
         // Tests behave the same on kernels with and without WireGuard. Versions before 0.4.0 lack the option.
         let help = crate::cluster::printed(&mut node.flynn_host(&["bootstrap", "--help"])?)?;
         command
             .args(Some("--no-encryption").filter(|option| help.contains(option)))
-            .env("MIN_UPTIME", min_uptime);
+            .env("MIN_UPTIME", "")
+            .envs(env.iter().copied());
         let done = tokio::task::spawn_blocking(move || command.output()).await??;
         let bootstrap_output = String::from_utf8_lossy(&done.stdout).into_owned();
         if !done.status.success() {
