@@ -6,7 +6,8 @@
 keep_only_the_site() {
   [ "${FLYNN_SELECTED:-}" != true ] && [ ! -f app.json ] || return 0
   ! grep -sE '^[[:space:]]*[A-Za-z0-9_-]+[[:space:]]*:' Procfile | grep -qv /runner/static || return 0
-  rm -rf node_modules .deno .profile.d/{nodejs,deno}.sh
+  discard node_modules
+  rm -rf .deno .profile.d/{nodejs,deno}.sh
   [ -f "$FLYNN_RUNTIMES/used" ] || return 0
   cat "$FLYNN_RUNTIMES/used" >>"$FLYNN_RUNTIMES/tools"
   : >"$FLYNN_RUNTIMES/used"

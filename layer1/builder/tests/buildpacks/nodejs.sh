@@ -261,4 +261,91 @@ test_downloads_are_kept_for_jobs() {
   same "$(find .cache -type f)" .cache/puppeteer/chrome
 }
 
+# Usage: key MANAGER. Prints the key, or the reason why there is none.
+key() { value 10-nodejs "find_install_key $1"'; [ -z "$key" ] || echo "$key"'; }
+
+reuse() { /usr/bin/python3 -I "$packs/10-nodejs/lib/reuse.py" "$@"; }
+
+test_the_key_covers_the_inputs_of_an_install() {
+  local file before after
+  put package.json '{"workspaces": ["libs/*"], "scripts": {"start": "node server.js"}, "dependencies": {"a": "file:vendor/a.tgz"}}'
+  put libs/tool/package.json '{"bin": {"tool": "cli.js"}}'
+  put .yarnrc.yml 'yarnPath: tools/yarn.cjs'
+  put yarn.lock '  resolved "https://registry.example/b-1.0.0.tgz"'
+  before=$(reuse inputs bun .)
+  for file in server.js libs/tool/index.js README.md backup.tgz; do put "$file" changed; done
+  same "$(reuse inputs bun .)" "$before"
+  for file in package-lock.json pnpm-lock.yaml bun.lock .npmrc libs/tool/.npmrc .yarnrc pnpm-workspace.yaml bunfig.toml .env \
+    fixes/a.patch .yarn/releases/yarn.cjs tools/yarn.cjs .pnp.cjs vendor/a.tgz mirror/b-1.0.0.tgz libs/new/package.json libs/tool/cli.js; do
+    put "$file" changed
+    after=$(reuse inputs bun .)
+    contains "$file $after" "$file key "
+    lacks "$file $after" "$before"
+    before=$after
+  done
+  lacks "$(npm_config_omit=optional reuse inputs bun .)" "$before"
+}
+
+test_installs_that_may_depend_on_other_files_have_no_key() {
+  local manager manifest file text want
+  while IFS='|' read -r manager manifest file text want; do
+    find . -mindepth 1 -delete
+    put package.json "{$manifest}"
+    put "${file:-other}" "$text"
+    same "$(reuse inputs "$manager" . | sed -E 's/^key [0-9a-f]+/key/')" "$want"
+  done <<'CASES'
+npm|"scripts": {"prepare": "husky", "postinstall": "patch-package"}|||key postinstall prepare
+pnpm|"scripts": {"preinstall": "npx only-allow pnpm"}|||key
+berry|"scripts": {"prepare": "husky"}|||key
+npm||client/package.json|{"scripts": {"prepare": "a"}, "dependencies": {"a": "file:.."}}|key
+pnpm||pnpm-lock.yaml|  excludeLinksFromLockfile: false|key
+berry|"resolutions": {"a": "patch:a@npm%3A1#./fixes/a.patch"}|||key
+npm|"scripts": {"preinstall": "./setup"}|||afresh package.json has the script preinstall
+npm|"scripts": {"postinstall": "cd client && npm ci"}|||afresh package.json has the script postinstall
+npm|"scripts": {"prepare": "husky"}|.npmrc|ignore-scripts=true|afresh package.json has the script prepare
+berry|"scripts": {"postinstall": "nuxt prepare"}|||afresh package.json has the script postinstall
+npm||binding.gyp||afresh package.json has the script install
+npm|"workspaces": ["a"]|a/package.json|{"scripts": {"prepare": "tsc"}}|afresh a/package.json has the script prepare
+yarn|"dependencies": {"a": "file:libs/a"}|||afresh libs/a is a local package
+npm|"dependencies": {"a": "./libs/a"}|||afresh ./libs/a is a local package
+pnpm||pnpm-lock.yaml|  version: file:libs/a(b@1)|afresh libs/a is a local package
+pnpm||.pnpmfile.cjs||afresh the project has .pnpmfile.cjs
+pnpm||pnpm-workspace.yaml|injectWorkspacePackages: true|afresh the project sets injectWorkspacePackages
+berry||.yarnrc.yml|  - path: .yarn/plugins/own.cjs|afresh the project sets plugins/own.cjs
+npm||node_modules/a/index.js||afresh the project has node_modules
+CASES
+  same "$(NODE_MODULES_CACHE=false key npm)" 'Installing afresh, because NODE_MODULES_CACHE is false'
+  put package.json '{"scripts": {"heroku-prebuild": "a"}}'
+  same "$(key npm)" 'Installing afresh, because package.json has the script heroku-prebuild'
+}
+
+test_unpinned_versions_are_installed_daily() {
+  local before
+  put package.json '{}'
+  put "$TMPDIR/machine/date" '#!/bin/sh' 'echo "$DAY"'
+  chmod +x "$TMPDIR/machine/date"
+  lacks "$(DAY=1 key npm)" "$(DAY=2 key npm)"
+  put package-lock.json '{}'
+  before=$(DAY=1 key npm)
+  same "${#before} $(DAY=2 key npm)" "64 $before"
+  lacks "$(DAY=1 USE_NPM_INSTALL=true key npm)" "$before"
+}
+
+test_unknown_install_scripts_are_found_in_every_layout() {
+  put node_modules/esbuild/package.json '{"name": "esbuild", "scripts": {"postinstall": "node install.js"}}'
+  put node_modules/addon/package.json '{"scripts": {"install": "prebuild-install -r napi || node-gyp rebuild", "prepare": "a"}}'
+  same "$(reuse scripts)" ''
+  for name in node_modules/{@prisma/client,addon/node_modules/a,.pnpm/b@1/node_modules/b} libs/x/node_modules/c .yarn/unplugged/d-1/node_modules/d; do
+    put "$name/package.json" "{\"name\": \"${name##*node_modules/}\", \"scripts\": {\"postinstall\": \"node a.js\"}}"
+  done
+  same "$(reuse scripts)" '@prisma/client, a, b, c, d'
+}
+
+test_the_deploy_key_is_gone_before_scripts_run_on_reused_packages() {
+  put package.json '{"scripts": {"prepare": "a"}, "dependencies": {"a": "git+ssh://git@git.example/a"}}'
+  local fakes='request() { echo restored; }; ssh-add() { echo "ssh-add $*"; }; npm() { echo "npm $*"; }; SSH_AUTH_SOCK=agent app_node_options='
+  same "$(value 10-nodejs "$fakes; install_dependencies npm")" $'ssh-add -q -D\nnpm --loglevel=error run prepare --include=dev'
+  same "$(ls -A) $(jq -r .scripts.prepare package.json)" 'package.json a'
+}
+
 run_tests "$@"

@@ -58,9 +58,14 @@ restore_next_cache() {
   fi
 }
 
+# Also removes the build's profile. The server reads the other caches, such as that of fetch().
 keep_next_cache() {
+  local name
   [ -d .next/cache ] || return 0
-  rm -rf "$cache/next"
-  cp -a .next/cache "$cache/next"
-  rm -rf .next/cache/{swc,turbopack,webpack}
+  discard "$cache/next" .next/trace .next/trace-build
+  mkdir "$cache/next"
+  for name in swc turbopack webpack eslint .tsbuildinfo; do
+    [ ! -e ".next/cache/$name" ] || mv ".next/cache/$name" "$cache/next/"
+  done
+  cp -a .next/cache/. "$cache/next"
 }

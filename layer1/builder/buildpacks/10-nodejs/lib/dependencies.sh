@@ -19,24 +19,32 @@ run() {
 }
 
 install_dependencies() {
-  local manager=$1 scripts=with
-  export YARN_CACHE_FOLDER=$cache/yarn
-  [ "${NODE_MODULES_CACHE:-}" != false ] || rm -rf "${cache:?}"/{npm/*,yarn,pnpm,bun,next}
+  local manager=$1
   [ "$manager" != pnpm ] || configure_pnpm
-  if has_script heroku-prebuild; then run "$(script_runner)" heroku-prebuild; fi
+  if has_script heroku-prebuild; then
+    use_downloads npm
+    run "$(script_runner)" heroku-prebuild
+  fi
+  needs_key || forget_key
+  [ "$manager" != yarn ] || configure_yarn
   # Options that load a package would break every script until that package is installed.
   if [[ ! $app_node_options =~ (^|\ )(-r|--require|--import|--loader|--experimental-loader) ]]; then
     export npm_config_node_options=$app_node_options
   fi
-  if needs_key; then scripts=without; else forget_key; fi
   advise_if 'OUTDATED_LOCKFILE|LOCKFILE_CONFIG_MISMATCH|are in sync|lockfile (needs to be updated|would have been modified|had changes)' \
     "The lock file does not match package.json: run '$manager install', commit the lock file, and push again."
-  "install_with_$manager" "$scripts"
-  if [ "$scripts" = without ]; then
-    forget_key
-    run_install_scripts "$manager"
-  fi
+  install_or_reuse "$manager"
   unset npm_config_node_options
+}
+
+install_packages() {
+  if needs_key; then
+    "install_with_$1" without
+    forget_key
+    run_install_scripts "$1"
+  else
+    "install_with_$1" with
+  fi
 }
 
 # Whether a dependency is fetched by ssh, and there is a key for it.
@@ -59,7 +67,9 @@ install_with_npm() {
 
 # Build scripts may call pnpm too, so its settings are variables. From version 11 on, it reads none of npm's.
 configure_pnpm() {
-  export npm_config_store_dir=$cache/pnpm pnpm_config_store_dir=$cache/pnpm
+  export npm_config_store_dir=$downloads/pnpm pnpm_config_store_dir=$downloads/pnpm
+  # This check compares file times, which a reused layer does not have.
+  export npm_config_verify_deps_before_run=false pnpm_config_verify_deps_before_run=false
   pnpm_default registry "${npm_config_registry:-${NPM_CONFIG_REGISTRY:-}}"
   # Install scripts that nobody has approved are skipped with a warning, as before version 11.
   grep -qs '^strictDepBuilds:' pnpm-workspace.yaml || pnpm_default strict_dep_builds false
@@ -88,22 +98,18 @@ install_with_bun() {
   local options=(--no-progress --backend=copyfile)
   if [ -f bun.lock ] || [ -f bun.lockb ]; then options+=(--frozen-lockfile); fi
   [ "$1" = with ] || options+=(--ignore-scripts)
-  NODE_ENV=development BUN_INSTALL_CACHE_DIR=$cache/bun bun install "${options[@]}"
+  NODE_ENV=development bun install "${options[@]}"
 }
 
 install_with_yarn() {
-  if yarn_is_classic; then
+  if ! is_berry yarn; then
     local options=(--non-interactive --production=false --ignore-engines)
     [ ! -f yarn.lock ] || options+=(--frozen-lockfile)
     [ "$1" = with ] || options+=(--ignore-scripts)
     NODE_ENV=development yarn install "${options[@]}"
     return
   fi
-  configure_yarn
   [ "$1" = with ] || export YARN_ENABLE_SCRIPTS=false
-  # Packages stay in the app's directory: without node_modules it runs from there.
-  [ -n "${YARN_ENABLE_GLOBAL_CACHE:-}" ] || export YARN_ENABLE_GLOBAL_CACHE=false
-  unset YARN_CACHE_FOLDER
   # Only the Yarn version that wrote a lock file leaves it unchanged.
   if [ -n "$(exact_manager yarn)" ] || grep -qs '^yarnPath:' .yarnrc.yml; then
     yarn install --immutable
@@ -115,11 +121,17 @@ install_with_yarn() {
   unset YARN_ENABLE_SCRIPTS
 }
 
-yarn_is_classic() { [[ $(yarn --version) = [01].* ]]; }
+# Usage: is_berry MANAGER. Whether it is Yarn 2 or later, after configure_yarn.
+is_berry() { [[ $1 = yarn && $yarn_version != [01].* ]]; }
 
 # Yarn from 2 on reads none of npm's settings.
 configure_yarn() {
   local registry proxy
+  yarn_version=$(yarn --version)
+  is_berry yarn || return 0
+  unset YARN_CACHE_FOLDER
+  # Packages stay in the app's directory: without node_modules it runs from there.
+  [ -n "${YARN_ENABLE_GLOBAL_CACHE:-}" ] || export YARN_ENABLE_GLOBAL_CACHE=false
   export YARN_ENABLE_TELEMETRY=0 YARN_ENABLE_PROGRESS_BARS=0 YARN_ENABLE_COLORS=0 YARN_ENABLE_INLINE_BUILDS=1
   registry=${npm_config_registry:-${NPM_CONFIG_REGISTRY:-}}
   proxy=${HTTPS_PROXY:-${https_proxy:-}}
@@ -131,7 +143,7 @@ run_install_scripts() {
   local script
   case $1 in
     pnpm) pnpm rebuild ;;
-    yarn) if yarn_is_classic; then npm rebuild --force --loglevel=error; else yarn rebuild; fi ;;
+    yarn) if is_berry yarn; then yarn rebuild; else npm rebuild --force --loglevel=error; fi ;;
     npm) npm rebuild --loglevel=error ;;
     # Bun has no rebuild command. This installs from the cache, and runs the app's own scripts too.
     bun) rm -rf node_modules; install_with_bun with; return ;;

@@ -3,10 +3,11 @@
 # Sourced by bin/compile.
 
 prepare_cache() {
-  export npm_config_cache=$cache/npm npm_config_update_notifier=false npm_config_fund=false npm_config_audit=false
+  export npm_config_cache=$TMPDIR/npm npm_config_update_notifier=false npm_config_fund=false npm_config_audit=false
   # Give up on an unavailable registry after half a minute instead of several.
   export npm_config_fetch_retries=2 npm_config_fetch_retry_mintimeout=1000 npm_config_fetch_retry_maxtimeout=10000
-  mkdir -p "$cache/npm"
+  # Earlier versions kept the downloads here.
+  discard "$cache"/{npm,yarn,pnpm,bun}
 }
 
 # Usage: npm_view PACKAGE RANGE FIELD…. Prints the fields of the matching versions as JSON, or nothing.

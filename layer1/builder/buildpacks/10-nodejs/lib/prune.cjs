@@ -4,11 +4,13 @@
 // works with every package manager's layout. Usage: prune.cjs DIRECTORY [APP PACKAGE…]
 // It removes nothing if the app would lose one of these packages, since tools load others that they do not declare.
 const fs = require('fs')
+const os = require('os')
 const path = require('path')
 const { json, members } = require('./workspace.cjs')
 
 const top = fs.realpathSync(process.argv[2])
 const needed = new Set()
+const discarded = fs.mkdtempSync(path.join(os.tmpdir(), 'discarded.'))
 
 function entries (directory) {
   try { return fs.readdirSync(directory) } catch (error) { return [] }
@@ -25,7 +27,7 @@ function packages (modules) {
 }
 
 function real (place) {
-  try { return fs.realpathSync(place) } catch (error) { return null }
+  try { return (fs.realpathSync.native || fs.realpathSync)(place) } catch (error) { return null }
 }
 
 // Resolves a package from `from` as Node.js does.
@@ -56,9 +58,15 @@ function mark () {
   }
 }
 
+// In a reused layer, moving a directory is much faster than deleting it.
 function remove (place) {
   removed++
-  erase(place)
+  try {
+    fs.renameSync(place, path.join(discarded, String(removed)))
+  } catch (error) {
+    if (error.code !== 'EXDEV') throw error
+    erase(place)
+  }
 }
 
 // fs.rmSync requires Node.js 14 or later.

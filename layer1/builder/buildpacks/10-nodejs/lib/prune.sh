@@ -50,7 +50,7 @@ why_not_prune() {
 # With Plug'n'Play, .pnp.cjs lists the packages. Yarn regenerates it for production.
 prune_plug_and_play() {
   local archive
-  if [[ $(yarn --version) = [23].* ]]; then
+  if [[ ${yarn_version:-} = [23].* ]]; then
     echo 'Skipped: pruning requires Yarn 4 or later'
     return
   fi
@@ -82,11 +82,11 @@ remove_unused_modules() {
   done < <(find "$output" -type l -print0)
   if [ "$output" = .next/standalone ]; then
     [ "$(next_standalone)" = "$output" ] || return 0
-    rm -rf node_modules
+    discard node_modules
     mv "$output/node_modules" .
     rm -rf "$output"
   else
-    rm -rf node_modules
+    discard node_modules
   fi
   echo "Leaving out the packages that the web process does not load. To keep them for 'flynn run', add a Procfile." >&2
 }

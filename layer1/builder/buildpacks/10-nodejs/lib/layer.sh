@@ -1,0 +1,94 @@
+# shellcheck shell=bash
+# Reuses the previous build's packages while the inputs of the install are unchanged. Sourced by bin/compile.
+
+# Usage: install_or_reuse MANAGER
+install_or_reuse() {
+  local key scripts=() script reusable=.flynn-reusable
+  find_install_key "$1"
+  # The project's own scripts may read any file, so they run in every build and not as part of the install.
+  if [ "${#scripts[@]}" -gt 0 ]; then
+    mv package.json "$TMPDIR/original-package.json"
+    jq 'del(.scripts.postinstall, .scripts.prepare)' "$TMPDIR/original-package.json" >package.json
+  fi
+  : >"$reusable"
+  install_layer nodejs "$key" install_and_check "$1"
+  rm -f "$reusable"
+  forget_key
+  [ "${#scripts[@]}" -eq 0 ] || mv "$TMPDIR/original-package.json" package.json
+  if scripts_install_packages; then use_downloads "$1"; fi
+  for script in "${scripts[@]}"; do run_as_in_install "$1" "$script"; done
+}
+
+# Sets $key, and $scripts to the project's scripts that must run after the install.
+find_install_key() {
+  local manager=$1 result words day=
+  key='' scripts=()
+  ! is_berry "$manager" || manager=berry
+  if [ "${NODE_MODULES_CACHE:-}" = false ]; then
+    result='afresh NODE_MODULES_CACHE is false'
+  elif has_script heroku-prebuild; then
+    result='afresh package.json has the script heroku-prebuild'
+  elif [ -L package.json ]; then
+    result='afresh package.json is a symbolic link'
+  else
+    result=$(/usr/bin/python3 -I "$here/lib/reuse.py" inputs "$manager" "$top")
+  fi
+  if [[ $result = afresh\ * ]]; then
+    install_afresh "${result#* }"
+    return
+  fi
+  read -ra words <<<"$result"
+  scripts=("${words[@]:2}")
+  is_pinned "$manager" || day=$(today)
+  key=$(layer_key "$manager ${words[1]} $day $(system_packages)" "$HOME"/{.npmrc,.yarnrc,.yarnrc.yml,.bunfig.toml})
+}
+
+# Whether the install fails rather than select a version that the lock file lacks.
+is_pinned() {
+  case $1 in
+    npm) [ "${USE_NPM_INSTALL:-}" != true ] && { [ -f package-lock.json ] || [ -f npm-shrinkwrap.json ]; } ;;
+    pnpm) [ -f pnpm-lock.yaml ] ;;
+    bun) [ -f bun.lock ] || [ -f bun.lockb ] ;;
+    # If Yarn 2 has to change the lock file, the builder refuses to reuse the layer.
+    berry) [ -f yarn.lock ] ;;
+    # Yarn 1 does not check the dependencies of members.
+    yarn) [ -f yarn.lock ] && ! may_have_key workspaces ;;
+  esac
+}
+
+# Only the installed packages tell which of them have install scripts.
+install_and_check() {
+  local packages
+  use_downloads "$1"
+  install_packages "$1"
+  [ -n "$key" ] || return 0
+  packages=$(/usr/bin/python3 -I "$here/lib/reuse.py" scripts)
+  [ -n "$packages" ] || return 0
+  echo "The install scripts of these packages may depend on the project's files: $packages"
+  # The builder never reuses the result of an install that has removed a file.
+  rm "$reusable"
+}
+
+# Makes the package managers use the download cache. Without this, they start with empty caches.
+use_downloads() {
+  [ "$npm_config_cache" != "$downloads/npm" ] || return 0
+  fetch_downloads
+  [ "${NODE_MODULES_CACHE:-}" != false ] || discard "$downloads"/{npm,yarn,pnpm,bun} "$cache/next"
+  export npm_config_cache=$downloads/npm BUN_INSTALL_CACHE_DIR=$downloads/bun
+  is_berry "$1" || export YARN_CACHE_FOLDER=$downloads/yarn
+}
+
+# Whether the remaining scripts seem to download packages. SvelteKit's adapter-auto adds an adapter.
+scripts_install_packages() {
+  grep -qE '\b(p?npm|yarn|bun) ([^"&;]* )?(install|ci|i|add|dlx)\b|@sveltejs/adapter-auto' package.json "$build/package.json"
+}
+
+# Usage: run_as_in_install MANAGER SCRIPT. Runs a script with the settings that the install would pass to it.
+run_as_in_install() {
+  case $1 in
+    npm) run npm "$2" --include=dev ;;
+    pnpm) CI=true run pnpm "$2" ;;
+    yarn) NODE_ENV=development yarn --ignore-engines run "$2" ;;
+    bun) NODE_ENV=development run bun "$2" ;;
+  esac
+}

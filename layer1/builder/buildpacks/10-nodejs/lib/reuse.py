@@ -1,0 +1,203 @@
+"""Decides whether installed packages can be reused by the next build. Runs in the directory where they are installed.
+
+Usage: reuse.py inputs MANAGER TOP   prints "key HASH [SCRIPT…]" or "afresh REASON", before the install. The SCRIPTs are
+                                     the project's own, which must then run after the install, in every build.
+       reuse.py scripts              prints the installed packages whose install scripts may read or write anything.
+"""
+
+import hashlib
+import json
+import os
+import re
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+Manifest = dict[str, Any]
+
+LOCKS = re.compile(r"package-lock\.json|npm-shrinkwrap\.json|yarn\.lock|pnpm-lock(\..*)?\.yaml|bun\.lockb?")
+SETTINGS = re.compile(r"\.npmrc|\.yarnrc(\.yml)?|pnpm-workspace\.yaml|\.?bunfig\.toml")
+OTHER_INPUTS = re.compile(r"package\.json|\.yarnclean|\.env\.yarn|\.pnp\..*|.*\.(patch|diff)")
+UNSAFE_FILES = re.compile(r"node_modules|\.pnpmfile\.[cm]?js|pnpmfile\.js|package\.(yaml|json5)")
+ARCHIVES = (".tgz", ".tar.gz", ".tar")
+SKIPPED = {".git", ".venv", ".apt", ".heroku", "node_modules"}
+# The members of package.json that name packages or patches.
+SOURCES = re.compile(r".*[dD]ependencies|overrides|resolutions|pnpm|catalogs?|workspaces")
+LOCAL_PACKAGE = re.compile(r"""(?:\b(?:file|link|portal|exec):|": "(?=\.\.?/|~?/))([^"'\n]*)""")
+# Settings that run other code, copy members, or put packages outside the project.
+UNSAFE_SETTINGS = re.compile(
+    r"pnpmfile|inject\w*|config_?dependencies|script.?shell|global.?(virtual.?)?store\W+true"
+    r"|virtual.?store.?dir\b|modules.?(dir|folder)|cache.?folder|yarn_enable_global_cache=(true|1)"
+    r"|plugins/(?!@yarnpkg/plugin-(constraints|interactive-tools|stage|typescript|version|workspace-tools)\.)[\w@/.-]+",
+    re.IGNORECASE,
+)
+INSTALL_SCRIPTS = ("preinstall", "install", "postinstall")
+PROJECT_SCRIPTS = (
+    *INSTALL_SCRIPTS,
+    *("prepublish", "preprepare", "prepare", "postprepare", "prepostinstall", "postpostinstall"),
+    *("dependencies", "pnpm:devPreinstall"),
+)
+# Install scripts that only compile, download or check files in their own package, or print a message.
+NATIVE_BUILD = re.compile(r"(node-gyp(-build[\w-]*)?|node-pre-gyp|prebuild-install|napi-postinstall)( [\w./=@ -]*)?")
+SELF_CONTAINED = re.compile(
+    r"@biomejs/biome|@firebase/util|@nestjs/core|@parcel/watcher|@prisma/engines|@scarf/scarf|@sentry/cli|@swc/core"
+    r"|@tailwindcss/oxide|argon2|aws-sdk|bcrypt|better-sqlite3|canvas|core-js(-pure)?|cpu-features|es5-ext|esbuild"
+    r"|nodemon|prisma|protobufjs|sharp|sqlite3|ssh2|unrs-resolver|vue-demi|workerd"
+)
+
+
+class Afresh(Exception):
+    """The reason why the result of an install may depend on more than its known inputs."""
+
+
+def read_manifest(path: Path) -> Manifest:
+    try:
+        manifest = json.loads(path.read_bytes())
+    except (OSError, ValueError):
+        return {}
+    return manifest if isinstance(manifest, dict) else {}
+
+
+def read_text(path: Path) -> str:
+    return path.read_text(errors="replace")
+
+
+def scripts_of(path: Path, manifest: Manifest, names: tuple[str, ...]) -> dict[str, str]:
+    scripts = manifest.get("scripts")
+    found = {name: str(scripts[name]) for name in names if isinstance(scripts, dict) and scripts.get(name)}
+    if path.with_name("binding.gyp").exists():
+        found.setdefault("install", "node-gyp rebuild")
+    return found
+
+
+def project_files(top: str) -> Iterator[Path]:
+    """The files, the links to directories and the directories node_modules, relative to the current directory."""
+    for directory, children, files in os.walk(os.path.relpath(top)):
+        base = Path(os.path.relpath(directory))
+        files += [child for child in children if child == "node_modules" or (base / child).is_symlink()]
+        children[:] = [] if base.match("vendor/bundle") else sorted(set(children) - SKIPPED)
+        yield from (base / name for name in sorted(files))
+
+
+def deferred_scripts(manager: str, settings: str) -> list[str]:
+    """The project's scripts that its package manager runs last, so that running them afterwards has the same result."""
+    path = Path("package.json")
+    scripts = scripts_of(path, read_manifest(path), INSTALL_SCRIPTS if manager == "berry" else PROJECT_SCRIPTS)
+    if re.fullmatch(r"npx (-y |--yes )?only-allow \w+", scripts.get("preinstall", "")):
+        del scripts["preinstall"]
+    # Yarn 2 records which scripts have run, bun.lockb has a copy of them, and nested installs inherit options.
+    can_defer = manager != "berry" and not os.path.exists("bun.lockb") and not re.search("(?i)ignore.?scripts", settings)
+    for name, command in scripts.items():
+        if not can_defer or name not in ("postinstall", "prepare") or re.search(r"\b(npm|pnpm|yarn|bun)\b", command):
+            raise Afresh(f"package.json has the script {name}")
+    return list(scripts)
+
+
+def member_inputs(path: Path, manifest: Manifest) -> list[Path]:
+    """The commands of a workspace member, which are linked only if they exist."""
+    for name in scripts_of(path, manifest, PROJECT_SCRIPTS):
+        raise Afresh(f"{path} has the script {name}")
+    if '"bin"' in json.dumps(manifest.get("directories")):
+        raise Afresh(f"{path} has directories.bin")
+    commands = manifest.get("bin") or {}
+    return [path.parent / str(file) for file in (commands.values() if isinstance(commands, dict) else [commands])]
+
+
+def check_local_packages(sources: str, locks: str) -> None:
+    # In lock files, other protocols also stand for the members of a workspace.
+    for path in LOCAL_PACKAGE.findall(sources) + re.findall(r"""(?<![\w-])file:([^\s"',:(#][^"',:(#\n]*)""", locks):
+        if not path.strip().endswith((*ARCHIVES, ".patch", ".diff")):
+            raise Afresh(f"{path.strip()} is a local package")
+
+
+def inputs(manager: str, top: str) -> str:
+    files = list(project_files(top))
+    manifests = {path: read_manifest(path) for path in files if path.name == "package.json"}
+    is_workspace = any("workspaces" in manifest for manifest in manifests.values()) or any(
+        path.name == "pnpm-workspace.yaml" and re.search(r"packages\W*:", read_text(path)) for path in files
+    )
+    # Outside a workspace, subdirectories with a package.json are other projects.
+    own = [path for path in files if is_workspace or set(path.parent.parts) <= {".."}]
+    for path in own:
+        if UNSAFE_FILES.fullmatch(path.name):
+            raise Afresh(f"the project has {path}")
+    own = [path for path in own if path.is_file()]
+    manifests = {path: manifests[path] for path in own if path in manifests}
+    sources = json.dumps(
+        [value for manifest in manifests.values() for name, value in manifest.items() if SOURCES.fullmatch(name)],
+        ensure_ascii=False,
+    )
+    variables = sorted(f"{name}={value}" for name, value in os.environ.items() if re.match("(?i)(p?npm|yarn|bun)_", name))
+    locks = "\n".join(read_text(path) for path in own if LOCKS.fullmatch(path.name))
+    settings = "\n".join(re.sub(r"(?m)^\s*#.*", "", read_text(path)) for path in own if SETTINGS.fullmatch(path.name))
+    sources += settings
+    settings = "\n".join([settings, *variables])
+    if setting := UNSAFE_SETTINGS.search(settings) or re.search(r'injected(?=": true)|configDependencies', sources):
+        raise Afresh(f"the project sets {setting[0]}")
+    check_local_packages(sources, locks)
+    scripts = deferred_scripts(manager, settings)
+
+    found = [path for path in own if any(kind.fullmatch(path.name) for kind in (LOCKS, SETTINGS, OTHER_INPUTS))]
+    for path in files:
+        is_mentioned = path.name in sources or (path.name.endswith(ARCHIVES) and path.name in locks)
+        # Bun's settings can use the variables of .env files.
+        is_for_bun = manager == "bun" and path.name.startswith(".env")
+        if is_mentioned or is_for_bun or {".yarn", "patches"} & set(path.parts):
+            found.append(path)
+        if is_workspace and path.is_dir():
+            found += [path, path / "package.json"]
+    for path, manifest in manifests.items():
+        if path.parent != Path():
+            found += member_inputs(path, manifest)
+    return " ".join(["key", digest(variables, found), *scripts])
+
+
+def digest(variables: list[str], paths: list[Path]) -> str:
+    entries = [
+        (
+            str(path),
+            os.readlink(path) if path.is_symlink() else None,
+            (path.stat().st_mode, hashlib.sha256(path.read_bytes()).hexdigest()) if path.is_file() else None,
+        )
+        for path in sorted(set(paths))
+    ]
+    return hashlib.sha256(json.dumps([variables, entries]).encode()).hexdigest()
+
+
+def installed_packages(modules: Path) -> Iterator[Path]:
+    for pattern in ("[!.@]*", "@*/*"):
+        for package in modules.glob(pattern):
+            if not package.is_symlink():
+                yield package
+                yield from installed_packages(package / "node_modules")
+    for pattern in (".pnpm/*/node_modules", ".bun/*/node_modules", ".store/*/node_modules"):
+        for inner in modules.glob(pattern):
+            yield from installed_packages(inner)
+    yield from modules.glob(".store/*/package")
+
+
+def unknown_scripts() -> list[str]:
+    roots = list(Path().glob(".yarn/unplugged/*/node_modules"))
+    for directory, children, _ in os.walk("."):
+        if "node_modules" in children:
+            roots.append(Path(directory, "node_modules"))
+        children[:] = set(children) - SKIPPED - {".yarn"}
+    names = set()
+    for package in (package for root in roots for package in installed_packages(root)):
+        manifest = read_manifest(package / "package.json")
+        name = str(manifest.get("name", package.name))
+        scripts = scripts_of(package / "package.json", manifest, INSTALL_SCRIPTS).values()
+        commands = [command.strip() for script in scripts for command in re.split(r"\|\||&&", script)]
+        if not SELF_CONTAINED.fullmatch(name) and not all(map(NATIVE_BUILD.fullmatch, commands)):
+            names.add(name)
+    return sorted(names)
+
+
+if sys.argv[1] == "scripts":
+    print(", ".join(unknown_scripts()))
+else:
+    try:
+        print(inputs(*sys.argv[2:]))
+    except Afresh as reason:
+        print("afresh", ascii(str(reason))[1:-1])
