@@ -157,6 +157,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     tasks.spawn_until_stop("keep WireGuard", crate::encryption::keep(host.clone()));
     tasks.spawn_until_stop("WireGuard peers", crate::encryption::exchange_peers(host.clone()));
     tasks.spawn_until_stop("disk reserve", crate::disk_reserve::keep(host.clone()));
+    tasks.spawn_until_stop("build caches", crate::build_caches::keep_evicting(host.clone()));
     let expire_snapshots = crate::volumes::snapshots::waiting::keep_expiring(host.clone());
     tasks.spawn_until_stop("expire snapshots", expire_snapshots);
     tasks.spawn_until_stop("limit logs", crate::disk_reserve::limit_logs(host.clone()));

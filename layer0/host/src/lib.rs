@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod attaches;
+mod build_caches;
 pub mod commands;
 mod config;
 mod cpu_weights;

@@ -32,6 +32,11 @@ impl ExitInfo {
         self.0.success()
     }
 
+    /// Whether a signal has killed the process.
+    pub(crate) fn is_signal(self) -> bool {
+        self.0.code().is_none()
+    }
+
     /// Follows the shell convention of 128 plus the number for a signal.
     pub(crate) fn exit_code(self) -> u8 {
         use std::os::unix::process::ExitStatusExt as _;

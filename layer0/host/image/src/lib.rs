@@ -19,6 +19,6 @@ pub use fetch::{FetchError, Fetcher};
 pub use image::{Image, ImageError, Images};
 pub use import::ImportError;
 pub use layer::{Layer, LayerError, LayerKey};
-pub use loop_mount::{FileSystem, mount_file};
+pub use loop_mount::{FileSystem, mount_file, mount_open_file};
 pub use mounts::{LayerMounts, MountError, Mounted};
 pub use store::{Form, LayerStore, StoreError};

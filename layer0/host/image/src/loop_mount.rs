@@ -43,7 +43,17 @@ const ATTEMPTS: usize = 100;
 /// Mounts the file system in `image` at `place`. Blocks for some milliseconds.
 pub fn mount_file(image: &Path, place: &Path, kind: FileSystem) -> io::Result<()> {
     let file = OpenOptions::new().read(true).write(kind.is_written()).open(image)?;
-    let (device, _open) = attach(&file, image, kind)?;
+    mount_open_file(&file, image, place, kind)
+}
+
+/// Like [`mount_file`]. The loop device keeps `file` open, and with it any lock on it.
+pub fn mount_open_file(
+    file: &File,
+    image: &Path,
+    place: &Path,
+    kind: FileSystem,
+) -> io::Result<()> {
+    let (device, _open) = attach(file, image, kind)?;
     // Zeroing the inode tables would punch holes into the image. ext4 does not read their unused parts.
     let options = (kind == FileSystem::Ext4).then_some(c"noinit_itable");
     // From now on the mount keeps the device, which disappears with it.

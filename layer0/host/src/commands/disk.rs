@@ -45,6 +45,10 @@ pub async fn run(args: DiskArgs, backup_dir: &str) -> anyhow::Result<()> {
     uses.push(layers);
     for (name, what) in [
         ("scratch", "writable job layers; removed with the job"),
+        (
+            crate::build_caches::DIRECTORY,
+            "caches of Dockerfile builds; removed when space is short",
+        ),
         ("logs", "job logs; old lines are removed"),
         ("jobs", "recent output of running jobs; removed with the job"),
         ("bin", "binaries installed by script/up"),

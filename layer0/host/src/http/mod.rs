@@ -1,6 +1,7 @@
 //! The HTTP API of a host: routes, and the translation of errors into answers.
 
 mod attach;
+mod build_caches;
 mod callers;
 mod credential;
 mod direct;
@@ -27,7 +28,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::middleware::from_fn_with_state;
-use axum::routing::{get, post, put};
+use axum::routing::{delete, get, post, put};
 use kit_http::{ApiError, sse};
 use kit_ids::JobId;
 use serde::Serialize;
@@ -79,6 +80,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/layers/{id}/check", get(layers::check))
         .route("/host/images", get(layers::images))
         .route("/host/images/{id}", get(layers::manifest))
+        .route("/host/build-caches/{app}", delete(build_caches::remove))
         .route("/host/package", get(package::status).put(package::put))
         .route("/host/logs/search", log_search::route())
         .route("/attach", post(attach::attach))

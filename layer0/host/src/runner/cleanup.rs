@@ -44,6 +44,7 @@ pub(super) async fn clean_up(
         left.push(format!("network: {error}"));
     }
     left.extend(destroy_volumes(host, &job).await);
+    crate::build_caches::save(host, &job).await;
     if let Err(error) = host.scratch.remove(id).await {
         left.push(format!("scratch disk: {error}"));
     }

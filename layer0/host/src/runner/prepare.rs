@@ -16,8 +16,8 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::description::{self, IdSpace, InvalidJob};
 use crate::host::{Host, app_of, confinement, is_database};
-use crate::registration_proxy;
 use crate::supervisor::Supervisor;
+use crate::{build_caches, registration_proxy};
 
 /// Where container tools keep images.
 const IMAGE_STORAGE: &str = "/var/lib/containers";
@@ -73,12 +73,13 @@ pub(super) async fn prepare(
     let permit = wait_until_configured(host, &job, permit).await;
     super::memory::size_build(&mut job, host.config.capacity().memory);
     let limits = host.limits(&job);
+    let cache = build_caches::locate(host, &job).await;
     // The steps run in parallel. All are awaited even if one fails, so that none continues during
     // the clean-up.
     let (layers, volumes, scratch_dir, user_namespace, network) = tokio::join!(
         mount_layers(host, &job),
         volumes(host, &job),
-        host.scratch.make(id, limits.scratch),
+        host.scratch.make_from(id, limits.scratch, cache),
         user_namespace(host, &job, place),
         network(host, &job),
     );
@@ -259,7 +260,7 @@ async fn has_other_user(host: &Host, job: &Job, volume: &str) -> bool {
 /// the job's root, which is an overlay itself.
 fn image_storage(scratch_dir: &Path) -> Result<BindMount, PrepareError> {
     use std::os::unix::fs::DirBuilderExt as _;
-    let source = scratch_dir.join("images");
+    let source = scratch_dir.join(build_caches::IMAGES);
     let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&source);
     made.map_err(|source| PrepareError::Io { action: "create the storage for images", source })?;
     Ok(BindMount { source, target: IMAGE_STORAGE.to_owned(), writeable: true })

@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use host_image::{FileSystem, mount_file};
+use host_image::{FileSystem, mount_open_file};
 use kit_atomic_file::unless_missing;
 use rustix::fs::SeekFrom;
 use rustix::io::Errno;
@@ -29,6 +29,10 @@ impl Disk {
 
     pub(super) fn mount_point(&self) -> &Path {
         &self.mount_point
+    }
+
+    pub(super) fn image(&self) -> &Path {
+        &self.image
     }
 
     /// Whether the disk is there and mounted.
@@ -53,9 +57,18 @@ impl Disk {
     pub(super) fn make(&self, template: &Path) -> Result<(), ScratchError> {
         copy_sparse(template, &self.image)
             .map_err(io_error("copy the template to", &self.image))?;
+        self.mount()
+    }
+
+    /// Mounts the image, which stays locked until the kernel has released its file system.
+    pub(super) fn mount(&self) -> Result<(), ScratchError> {
         fs::create_dir_all(&self.mount_point).map_err(io_error("make", &self.mount_point))?;
-        mount_file(&self.image, &self.mount_point, FileSystem::Ext4)
-            .map_err(io_error("mount", &self.image))
+        let mount = || {
+            let file = OpenOptions::new().read(true).write(true).open(&self.image)?;
+            file.try_lock()?;
+            mount_open_file(&file, &self.image, &self.mount_point, FileSystem::Ext4)
+        };
+        mount().map_err(io_error("mount", &self.image))
     }
 
     /// Renames the mounted disk. If that fails, both are removed.

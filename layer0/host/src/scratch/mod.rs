@@ -5,6 +5,7 @@
 
 mod disk;
 mod held;
+mod saved;
 mod spares;
 
 use std::collections::BTreeMap;
@@ -70,8 +71,18 @@ impl Scratch {
         Ok(Self { dir, template_lock: Mutex::new(()), spares, in_progress: Default::default() })
     }
 
-    /// Creates and mounts a job's disk.
-    pub(crate) async fn make(&self, job: &JobId, size: Bytes) -> Result<PathBuf, ScratchError> {
+    #[cfg(test)]
+    async fn make(&self, job: &JobId, size: Bytes) -> Result<PathBuf, ScratchError> {
+        self.make_from(job, size, None).await
+    }
+
+    /// Mounts a job's disk: the `saved` image if it is usable, or else a new one.
+    pub(crate) async fn make_from(
+        &self,
+        job: &JobId,
+        size: Bytes,
+        saved: Option<PathBuf>,
+    ) -> Result<PathBuf, ScratchError> {
         let template = self.template(size).await?;
         let disk = self.disk(job);
         let mount_point = disk.mount_point().to_owned();
@@ -83,6 +94,14 @@ impl Scratch {
             let _guard = creation.lock();
             if creation.abandoned.load(Ordering::Acquire) {
                 return Err(ScratchError::Abandoned);
+            }
+            match saved.map(|saved| disk.restore(&saved, &template)) {
+                Some(Ok(true)) => return Ok(()),
+                Some(Err(error)) => {
+                    let error = kit_diagnostics::with_causes(&error);
+                    tracing::warn!(error, "cannot use a saved scratch disk");
+                }
+                Some(Ok(false)) | None => {}
             }
             match spares.take(&template) {
                 Some(spare) if spare.rename_or_remove(&disk).is_ok() => Ok(()),
@@ -126,6 +145,22 @@ impl Scratch {
             Ok(())
         });
         drop(done.await);
+    }
+
+    /// Unmounts a job's disk and moves its image to `to`, with only the directory `kept`.
+    pub(crate) async fn save(
+        &self,
+        job: &JobId,
+        kept: &'static str,
+        to: PathBuf,
+    ) -> Result<(), ScratchError> {
+        let disk = self.disk(job);
+        let creation = self.in_progress().get(job).cloned().unwrap_or_default();
+        let saved = self.run_blocking(move || {
+            let _guard = creation.lock();
+            disk.save(kept, &to)
+        });
+        saved.await
     }
 
     /// Unmounts and removes a job's disk; a missing one is no error.

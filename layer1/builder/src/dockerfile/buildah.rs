@@ -5,6 +5,7 @@ use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kit_artifact::Architecture;
@@ -16,6 +17,7 @@ use super::hints::WithHints;
 use super::logins::Logins;
 use super::pulls::{self, LastError, RecordError};
 use super::redaction::Redaction;
+use super::storage::{StorageHealth, reports_full_disk};
 use super::{Dockerfile, Recipe, operator};
 use crate::architecture;
 use crate::buildpack::check_status;
@@ -24,7 +26,7 @@ use crate::environment::{self, Variables};
 use crate::error::BuildError;
 use crate::memory;
 use crate::output::Output;
-use crate::process::Program;
+use crate::process::{ExitInfo, Program};
 
 /// Signatures are not verified; digests always are.
 const POLICY: &str = r#"{"default":[{"type":"insecureAcceptAnything"}]}"#;
@@ -56,6 +58,7 @@ pub(super) struct Buildah<'a> {
     build: &'a Build<'a>,
     dockerfile: &'a Dockerfile,
     env: Variables,
+    health: Mutex<StorageHealth>,
 }
 
 impl<'a> Buildah<'a> {
@@ -70,7 +73,7 @@ impl<'a> Buildah<'a> {
         let tmp = dockerfile.storage.join("tmp");
         fs::create_dir_all(&tmp).map_err(BuildError::io("cannot create buildah's directory"))?;
         env.insert("TMPDIR".to_owned(), tmp.into());
-        let buildah = Self { build, dockerfile, env };
+        let buildah = Self { build, dockerfile, env, health: Mutex::default() };
         let mirror = build.config.build_env.get(operator::HUB_MIRROR);
         let registries = registries(mirror.map(String::as_str));
         for (name, text) in [("policy.json", POLICY), ("registries.conf", &registries)] {
@@ -88,6 +91,8 @@ impl<'a> Buildah<'a> {
         for (name, selection) in &recipe.translation.contexts {
             let (context, selection, to) =
                 (recipe.context.clone(), selection.clone(), self.file(name));
+            // A build that is repeated without its cache has already copied the files.
+            drop(fs::remove_dir_all(&to));
             words.push(format!("--build-context={name}={}", to.display()).into());
             let failed =
                 BuildError::io(format!("cannot copy the files of line {}", selection.line));
@@ -112,6 +117,7 @@ impl<'a> Buildah<'a> {
                 let program = self.program(&words, env.clone());
                 program.run(&output).await.map_err(BuildError::io(step))?
             };
+            self.record_exit(status, &error.text(), error.is_disk_full());
             // The steps that have succeeded are cached.
             if status.success() || !self.prepare_retry(&error.text(), &mut retries).await {
                 break status;
@@ -120,6 +126,23 @@ impl<'a> Buildah<'a> {
         check_status(format!("the build of {}", self.dockerfile.path), status, kills)?;
         self.warn_of_high_owners();
         Ok(())
+    }
+
+    pub(super) fn storage_health(&self) -> StorageHealth {
+        *self.health.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn record_exit(&self, status: ExitInfo, error: &str, is_disk_full: bool) {
+        let health = if status.success() {
+            return;
+        } else if status.is_signal() {
+            StorageHealth::Interrupted
+        } else if is_disk_full {
+            StorageHealth::Suspect
+        } else {
+            StorageHealth::after_failure(&self.dockerfile.storage, error)
+        };
+        *self.health.lock().unwrap_or_else(PoisonError::into_inner) = health;
     }
 
     /// During the build, root owns such files of a base image, so a layer that changes them has them as root's.
@@ -285,6 +308,7 @@ impl<'a> Buildah<'a> {
         drop(fs::remove_file(login));
         let (status, output) = done.map_err(BuildError::io(step))?;
         let output = String::from_utf8_lossy(&output).into_owned();
+        self.record_exit(status, &output, reports_full_disk(&output));
         if !status.success() {
             self.build.output.warning(output.trim());
         }

@@ -28,8 +28,10 @@ use crate::output::Output;
 use crate::source;
 use arguments::BuildArguments;
 use buildah::Buildah;
+use cache::Cache;
 use context::BuildContext;
 use logins::Logins;
+use storage::StorageHealth;
 use syntax::Parsed;
 use translate::{Inputs, Translation, translate};
 
@@ -133,23 +135,37 @@ pub(crate) async fn build(
         contents: source::describe(&layout),
     })?;
     build.output.title(&format!("Building {}", dockerfile.path));
-    let buildah = Buildah::new(&build, dockerfile)?;
-    let tag = cache::restore(&build, &dockerfile.storage).await;
+    let mut cache = Cache::open(&build, &dockerfile.storage).await?;
+    loop {
+        let buildah = Buildah::new(&build, dockerfile)?;
+        let result = build_and_push(&build, &buildah, dockerfile, &text).await;
+        match buildah.storage_health() {
+            StorageHealth::Suspect if cache.is_warm && result.is_err() => {
+                build.output.note("The layer cache is damaged or too large, building without it");
+                cache.clear().await?;
+                continue;
+            }
+            // The successful steps of a failed build speed up the next one.
+            StorageHealth::Good => cache.keep().await,
+            StorageHealth::Suspect | StorageHealth::Interrupted => {}
+        }
+        return result;
+    }
+}
+
+async fn build_and_push(
+    build: &Build<'_>,
+    buildah: &Buildah<'_>,
+    dockerfile: &Dockerfile,
+    text: &str,
+) -> Result<(), BuildError> {
     let mut bases = BTreeMap::new();
-    for (word, reference) in &config.base_images {
+    for (word, reference) in &build.config.base_images {
         bases.insert(word.clone(), buildah.pull_base(reference).await?);
     }
-    let recipe = Recipe::new(&build, dockerfile, &text, &bases)?;
-    if let Err(error) = buildah.build(&recipe).await {
-        // Caching the successful steps speeds up the next build.
-        if let Err(error) = cache::save(&build, &dockerfile.storage, tag.as_deref()).await {
-            tracing::info!(error = error.report(), "cannot save the layer cache");
-        }
-        return Err(error);
-    }
+    buildah.build(&Recipe::new(build, dockerfile, text, &bases)?).await?;
     build.output.title("Storing the image");
-    buildah.push().await?;
-    cache::save(&build, &dockerfile.storage, tag.as_deref()).await
+    buildah.push().await
 }
 
 /// Copies an image from another registry to the platform's. None of its code runs.

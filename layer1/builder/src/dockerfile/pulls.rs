@@ -4,6 +4,7 @@
 
 use std::io::{self, Write};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use http::Uri;
@@ -21,12 +22,17 @@ const MAX_ERROR: usize = 8 << 10;
 
 /// buildah's output from its last `Error:` on.
 #[derive(Clone, Default)]
-pub(super) struct LastError(Arc<Mutex<String>>);
+pub(super) struct LastError(Arc<Mutex<String>>, Arc<AtomicBool>);
 
 /// A filter for buildah's stderr. It expects whole lines.
 pub(super) struct RecordError<W>(pub(super) LastError, pub(super) W);
 
 impl LastError {
+    /// Whether any line, also an earlier one, has reported a full disk.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.1.load(Ordering::Relaxed)
+    }
+
     pub(super) fn text(&self) -> String {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -35,6 +41,9 @@ impl LastError {
 impl<W: Write> Write for RecordError<W> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut text = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if super::storage::reports_full_disk(&String::from_utf8_lossy(line)) {
+            self.0.1.store(true, Ordering::Relaxed);
+        }
         let is_start = line.starts_with(b"Error: ");
         if is_start {
             text.clear();

@@ -3,8 +3,9 @@
 use std::fs;
 
 use builder::{Config, Dockerfile};
+use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 
-use super::fixture::{ENV_DIR, Fixture, TOKEN, tar};
+use super::fixture::{APP, ENV_DIR, Fixture, TOKEN, tar};
 
 const BUILDAH: &str = r#"
 storage=$2 words=" $* "
@@ -18,11 +19,18 @@ case "$words" in
     . "$2"
     echo "build $count of $SOURCE_VERSION with $API_TOKEN in $MODE"
     case "$words" in *"$API_TOKEN"*) exit 8 ;; esac
+    mkdir -p "${storage%/*}/run" && cp "$2" "${storage%/*}/run/secret"
+    [ "$MODE" != killed ] || kill -9 $$
+    [ "$MODE" != large ] || head -c 900K /dev/zero >"$storage/layer"
+    case $MODE$count in
+    damaged[2-9]) echo "Error: layer not known" >&2; exit 125 ;;
+    full*) printf 'cp: No space left on device\nError: at step "RUN cp": exit status 1\n' >&2; exit 1 ;;
+    esac
     [ "$MODE" != broken ] || { echo "Error: at step \"ENV T=$API_TOKEN\"" >&2; exit 3; } ;;
 *" push "*)
     while [ "$1" != --authfile ]; do shift; done
-    cp "$2" "${storage%/*}/shown"
-    echo "$4" > "${storage%/*}/pushed" ;;
+    cp "$2" "$storage/shown"
+    echo "$4" > "$storage/pushed" ;;
 esac
 "#;
 const DOCKERFILE: &str =
@@ -57,7 +65,7 @@ async fn an_image_is_built_with_its_arguments_and_pushed() {
         ])
     };
     let first = config(&mut fixture);
-    let storage = first.dockerfile.clone().unwrap().storage;
+    let storage = first.dockerfile.clone().unwrap().storage.join("storage");
     let done = fixture.build_with(first, source("test")).await.ok();
     let want = "build 1 of 0123456789012345678901234567890123456789 with $API_TOKEN in test";
     assert!(done.out.contains(want), "{}", done.out);
@@ -67,14 +75,97 @@ async fn an_image_is_built_with_its_arguments_and_pushed() {
     assert!(login.starts_with(r#"{"auths":{"registry.test":{"auth":"YnVpbGQ6"#), "{login}");
     assert!(!login.contains(TOKEN));
 
-    // A failed build also saves its layers, and its output is redacted.
+    // The output of a failed build is redacted.
     let second = config(&mut fixture);
     let done = fixture.build_with(second, source("broken")).await;
-    assert!(done.out.contains("build 2 of"), "{}", done.out);
     assert!(done.err.contains("ENV T=$API_TOKEN"), "{}", done.err);
     assert_eq!(done.failure().1, 3);
-    let third = config(&mut fixture);
-    assert!(fixture.build_with(third, source("test")).await.ok().out.contains("build 3 of"));
+    fixture.stop().await;
+}
+
+/// The disk that a host gives to an app's builds. A real host also discards one that has no `keep` file.
+struct HostDisk(tempfile::TempDir);
+
+impl HostDisk {
+    fn new() -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        mount("disk", dir.path(), "tmpfs", MountFlags::empty(), Some(c"size=1m")).unwrap();
+        Self(dir)
+    }
+
+    /// Returns how many builds the storage has seen at each run of buildah, and whether the build succeeded.
+    async fn build(&self, fixture: &mut Fixture, mode: &str) -> (Vec<u32>, bool) {
+        let mut config = config(fixture);
+        config.dockerfile.as_mut().unwrap().storage = self.0.path().to_owned();
+        let [token, mode_file] = ["API_TOKEN", "MODE"].map(|name| format!("{ENV_DIR}/{name}"));
+        let files = [("docker/Dockerfile", DOCKERFILE), (&token, "s3cret"), (&mode_file, mode)];
+        let done = fixture.build_with(config, tar(&files)).await;
+        let count =
+            |line: &str| line.trim().strip_prefix("build ")?.split(' ').next()?.parse().ok();
+        (done.out.lines().filter_map(count).collect(), done.result.is_ok())
+    }
+
+    fn entries(&self) -> Vec<String> {
+        let entries = fs::read_dir(self.0.path()).unwrap();
+        let mut names =
+            Vec::from_iter(entries.map(|it| it.unwrap().file_name().into_string().unwrap()));
+        names.sort();
+        names
+    }
+}
+
+impl Drop for HostDisk {
+    fn drop(&mut self) {
+        unmount(self.0.path(), UnmountFlags::DETACH).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn storage_is_reused_unless_it_is_incomplete_damaged_or_too_large() {
+    let mut fixture = Fixture::new().await;
+    fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
+    let disk = HostDisk::new();
+    for (mode, counts, succeeds, is_kept) in [
+        ("test", &[1][..], true, true),
+        ("broken", &[2], false, true),
+        ("killed", &[3], false, false),
+        ("test", &[1], true, true),
+        ("damaged", &[2, 1], true, true),
+        ("full", &[2, 1], false, false),
+        ("large", &[1], true, false),
+        ("test", &[1], true, true),
+    ] {
+        assert_eq!(disk.build(&mut fixture, mode).await, (counts.to_vec(), succeeds), "{mode}");
+        if is_kept {
+            assert_eq!(disk.entries(), ["keep", "storage"], "{mode}");
+        } else {
+            assert!(!disk.entries().contains(&"keep".to_owned()), "{mode}");
+        }
+    }
+    assert_eq!(fixture.fakes.puts.lock().unwrap().len(), 1, "only the generation is uploaded");
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn clearing_or_replacing_the_blob_invalidates_storage_on_every_host() {
+    let mut fixture = Fixture::with_compile("mkdir -p $2/storage; echo 41 >$2/storage/count").await;
+    let blob = format!("/{APP}-cache.tgz");
+    let disks = [HostDisk::new(), HostDisk::new()];
+    // An archive of an earlier version is replaced.
+    fixture.fakes.blobs.lock().unwrap().insert(blob.clone(), vec![0x28; 1 << 20].into());
+    fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
+    let expect = async |fixture: &mut Fixture, count: u32| {
+        for disk in &disks {
+            assert_eq!(disk.build(fixture, "test").await, (vec![count], true));
+        }
+    };
+    expect(&mut fixture, 1).await;
+    assert!(fixture.fakes.blob(&blob).unwrap().len() < 100);
+    expect(&mut fixture, 2).await;
+    fixture.fakes.blobs.lock().unwrap().remove(&blob);
+    expect(&mut fixture, 1).await;
+    fixture.build(&[("a", "")]).await.ok();
+    expect(&mut fixture, 1).await;
     fixture.stop().await;
 }
 
@@ -202,18 +293,5 @@ async fn a_missing_dockerfile_is_reported() {
     let done = fixture.build_with(config, tar(&[("main.go", "package main")])).await;
     let (error, _) = done.failure();
     assert!(error.contains("no docker/Dockerfile") && error.contains("main.go"), "{error}");
-    fixture.stop().await;
-}
-
-#[tokio::test]
-async fn storage_written_by_a_buildpack_is_discarded() {
-    let compile = "mkdir $2/storage; echo 41 >$2/storage/count";
-    let mut fixture = Fixture::with_compile(compile).await;
-    fixture.build(&[("a", "")]).await.ok();
-    fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
-    let config = config(&mut fixture);
-    let source = tar(&[("docker/Dockerfile", DOCKERFILE)]);
-    let done = fixture.build_with(config, source).await;
-    assert!(done.out.contains("build 1 of"), "{}", done.out);
     fixture.stop().await;
 }

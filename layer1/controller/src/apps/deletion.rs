@@ -55,7 +55,10 @@ pub(crate) async fn delete_all(controller: &Controller, app: &App, id: &AppId) -
     };
     let event = AppDeletionEvent { app_deletion: Some(deletion), error: String::new() };
     change.announce(Some(id), EventType::AppDeletion, id, Op::Other, &event)?;
-    Ok(change.commit().await?)
+    change.commit().await?;
+    drop(client);
+    crate::apps::jobs::host_caches::remove(controller, id).await;
+    Ok(())
 }
 
 /// Deletes all formations; the scheduler stops their jobs.

@@ -1,7 +1,7 @@
 //! Queries of jobs, and the scheduler's fencing token.
 
 use controller_api::{App, Job, JobState, JobUuid, Release};
-use kit_ids::{AppId, JobId};
+use kit_ids::{AppId, HostId, JobId};
 use kit_pg::{Json as Jsonb, Row};
 
 use super::change::Change;
@@ -124,6 +124,19 @@ pub(crate) async fn runs_elsewhere(
     let query = "SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 \
          AND state IN ('starting', 'up') AND host_id <> ALL($3::text[]) LIMIT 1";
     uncached::exists(db, query, &[&apps::id(app)?.as_str(), &kind, &hosts]).await
+}
+
+/// The host of the app's newest job that has this metadata key.
+pub(crate) async fn last_host_with_meta(
+    db: &impl Db,
+    app: &AppId,
+    key: &str,
+) -> Result<Option<HostId>> {
+    let query = "SELECT host_id FROM jobs WHERE app_id = $1::text::uuid AND meta ->> $2::text IS NOT NULL \
+         ORDER BY created_at DESC LIMIT 1";
+    let found = uncached::query_rows(db, query, &[&app.as_str(), &key]).await?;
+    let host = found.first().map(|row| rows::text(row, "host_id")).transpose()?;
+    Ok(host.and_then(|host| host.parse().ok()))
 }
 
 pub(crate) async fn count_running(db: &impl Db, app: &App, kind: &str) -> Result<u32> {

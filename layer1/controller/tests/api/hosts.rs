@@ -162,6 +162,51 @@ async fn a_one_off_job_goes_where_there_is_room_and_on_when_it_is_refused() {
 }
 
 #[tokio::test]
+async fn a_build_with_a_cache_prefers_the_host_of_the_last_one() {
+    let tasks = Tasks::root("cluster");
+    let requests = Requests::default();
+    let instances = serde_json::json!([
+        host(&tasks, "small", 1 << 30, "", requests.clone()).await,
+        host(&tasks, "refusing", 2 << 30, "the disk is full", requests.clone()).await,
+        host(&tasks, "large", 4 << 30, "", requests.clone()).await,
+    ]);
+    let discoverd =
+        Router::new().route("/services/flynn-host/instances", get(async move || Json(instances)));
+    let servers = discoverd_api::Servers::parse(&serve(&tasks, discoverd).await.to_string());
+    let discoverd = discoverd_api::Client::new(&servers).unwrap();
+    let server = Server::start_with(|config| config.discoverd = Some(discoverd)).await;
+    let (app, release) = demo(&server).await;
+    let cache = serde_json::json!({"gitreceive.cache": "true"});
+    let plain = serde_json::json!({});
+    for (number, (last, meta, memory, want)) in [
+        ("small", &cache, 200_u64 << 20, "small"),
+        ("small", &plain, 200 << 20, "large"),
+        ("small", &cache, 3 << 30, "large"),
+        ("refusing", &cache, 200 << 20, "large"),
+        ("gone", &cache, 200 << 20, "large"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let uuid = format!("00000000-0000-4000-8000-00000000000{number}");
+        let record = serde_json::json!({
+            "id": format!("{last}-{uuid}"), "uuid": uuid, "host_id": last, "app": app, "release": release,
+            "state": "down", "meta": cache,
+        });
+        let recorded = server.put(&format!("/apps/demo/jobs/{uuid}"), &record.to_string()).await;
+        assert_eq!(recorded.status, 200);
+        let job = serde_json::json!({
+            "release": release, "partition": "background", "meta": meta,
+            "resources": {"memory": {"request": memory, "limit": memory + 1}},
+        });
+        let started = server.post("/apps/demo/jobs", &job.to_string()).await;
+        assert_eq!(started.field("host_id"), want, "case {number}");
+    }
+    tasks.shutdown(DEADLINE).await;
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn what_is_recorded_in_a_turn_that_is_over_is_refused() {
     let server = Server::start().await;
     let (app, release) = demo(&server).await;

@@ -20,6 +20,7 @@ async fn a_dockerfile_is_built_in_a_job_that_may_mount() {
     assert_eq!(build["artifacts"], json!([DOCKERBUILDER]));
     assert_eq!(build["profiles"], json!(["build"]));
     assert_eq!(build["partition"], "background");
+    assert_eq!(build["meta"]["gitreceive.cache"], "true");
     assert_eq!(build["env"]["DOCKERFILE_PATH"], "Dockerfile");
     let destination = format!("registry.discoverd:80/{NAME}:{}", commit.trim());
     assert_eq!(build["env"]["IMAGE_DESTINATION"], destination);

@@ -2,7 +2,7 @@
 //! reaches a public registry, so everything is made from scratch with one static program.
 
 use anyhow::ensure;
-use cluster_tests::{on_host, on_platform};
+use cluster_tests::{Platform, on_host, on_platform, until};
 use host_api::Profile;
 
 use crate::examples::{Example, configure_git};
@@ -73,14 +73,38 @@ fn dockerfile_push_deploys() {
         let written = ["run", "--", "/bin/test-apps", "read", "/version"];
         ensure!(example.flynn(&platform, &written)?.contains("built by a command"));
 
+        let since = platform.sql("blobstore", "SELECT now()")?;
         let output = push("nothing new")?;
+        let stored = format!(
+            "SELECT name, size FROM files WHERE created_at > '{since}' AND size > 100000 AND name !~ '^/repos/'"
+        );
+        let stored = platform.sql("blobstore", &stored)?;
+        ensure!(stored.is_empty(), "unchanged data was uploaded again: {stored}");
         ensure!(output.matches("Using cache").count() >= 5, "{output}");
         let commit = example.git(&platform, &["rev-parse", "HEAD"])?;
         let env = ["run", "--", "/bin/test-apps", "read", "/proc/self/environ"];
         let env = example.flynn(&platform, &env)?;
         ensure!(env.contains(&format!("COMMIT={}", commit.trim())), "an old argument: {env}");
-        Ok(())
+        caches_are_cleared_and_deleted(&platform, &example, push).await
     });
+}
+
+async fn caches_are_cleared_and_deleted(
+    platform: &Platform,
+    example: &Example,
+    push: impl Fn(&str) -> anyhow::Result<String>,
+) -> anyhow::Result<()> {
+    let directory = platform.node.data_dir().join("build-caches");
+    let caches = || std::fs::read_dir(&directory).map_or(0, Iterator::count);
+    until("the host has the cache", async || caches() == 1).await?;
+    example.flynn(platform, &["build", "clear-cache"])?;
+    ensure!(caches() == 0, "the cleared cache is still on the host");
+    let output = push("without the cache")?;
+    ensure!(!output.contains("Using cache"), "{output}");
+    until("the host has a new cache", async || caches() == 1).await?;
+    example.flynn(platform, &["delete", "-y"])?;
+    ensure!(caches() == 0, "the cache of a deleted app is still on the host");
+    Ok(())
 }
 
 const BUILDKIT_DOCKERFILE: &str = r#"# syntax=docker/dockerfile:1

@@ -4,6 +4,7 @@ pub(crate) mod attached;
 pub(crate) mod completion;
 pub(crate) mod exec;
 pub(crate) mod fencing;
+pub(crate) mod host_caches;
 pub(crate) mod host_call;
 pub(crate) mod kill;
 pub(crate) mod log;

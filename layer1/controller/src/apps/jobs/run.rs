@@ -16,6 +16,7 @@ use kit_units::{Bytes, Millicpu};
 use serde_json::Value;
 
 use crate::apps::jobs::attached::{Attached, LocalClient};
+use crate::apps::jobs::host_caches;
 use crate::apps::jobs::host_call::{NotStarted, add, from_host};
 use crate::apps::releases::Starter;
 use crate::apps::{fields, quotas, releases, sizes, variables, volumes};
@@ -78,9 +79,12 @@ async fn place(
             .await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
+    let preferred = host_caches::last_host(controller, spec).await?;
     let mut refusal = None;
     loop {
-        let chosen = placement::choose(&candidates, &spec.process()?);
+        let process = spec.process()?;
+        let chosen = host_caches::choose(preferred.as_ref(), &candidates, &process)
+            .map_or_else(|| placement::choose(&candidates, &process), Ok);
         let (id, (host, _)) = match chosen.map(|id| hosts.get_key_value(&id)) {
             Ok(Some(host)) => host,
             Ok(None) => return Err(ApiError::unknown().into()),

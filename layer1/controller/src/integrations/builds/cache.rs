@@ -29,5 +29,7 @@ pub(crate) async fn clear(
     let existed = send(Method::HEAD).await?;
     // This also deletes the delta, whose name is below the file's.
     send(Method::DELETE).await?;
+    // This only frees their space: without the file, no build uses them.
+    crate::apps::jobs::host_caches::remove(&controller, &app).await;
     Ok(Json(ClearedCache { existed }))
 }
