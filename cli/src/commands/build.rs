@@ -1,4 +1,4 @@
-//! `flynn build`: lists, follows and cancels the builds that the cluster runs without a terminal.
+//! `flynn build`: lists, follows and cancels builds.
 
 use controller_api::{Build, DeployKey};
 
@@ -7,7 +7,7 @@ use crate::deploy::build::{failed, follow};
 use crate::error::{Error, Result};
 use crate::render::age;
 
-/// List, follow and cancel builds from git URLs, images and archives
+/// List, follow and cancel builds of pushes, git URLs, images and archives
 #[derive(Debug, clap::Parser)]
 pub(crate) struct Args {
     /// Number or ID of a build. Prints its output until it has finished, and fails unless it succeeded

@@ -49,6 +49,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if let Some(image) = meta(META_IMAGE) {
         table.row(["Image:".to_owned(), image]);
     }
+    if context.is_terminal()
+        && let Some(subject) = info.release.as_ref().and_then(Release::commit_subject)
+    {
+        let commit = meta("git.commit").unwrap_or_default();
+        table.row(["Commit:".to_owned(), format!("{commit:.7} {subject}")]);
+    }
     let name = &info.app.name;
     if is_pushed && !target.cluster.git_url.is_empty() {
         table.row(["Git URL:".to_owned(), format!("{}/{name}.git", target.cluster.git_url)]);

@@ -182,6 +182,20 @@ async fn log_shows_sources_and_warns_about_unknown_filters() {
 }
 
 #[tokio::test]
+async fn a_rollback_to_a_failed_release_warns() {
+    let demo = Demo::running().await;
+    demo.succeeds("-a demo env set A=1").await;
+    demo.succeeds("-a demo release rollback -y v1").await;
+    let v2 = "(SELECT id FROM releases WHERE number = 2)";
+    demo.sql(&format!("UPDATE deployments SET status = 'failed' WHERE new_release_id IN {v2}"))
+        .await;
+    for flag in ["--dry-run", "-y"] {
+        let output = demo.succeeds(&format!("-a demo release rollback {flag} v2")).await;
+        assert!(output.err.starts_with("warning: v2 was never deployed success"), "{output:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_rollback_is_previewed() {
     let demo = Demo::running().await;
     demo.succeeds("-a demo env set FOO=secret NEW=1").await;

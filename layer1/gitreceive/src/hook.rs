@@ -8,9 +8,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use controller_api::Failure;
+use controller_api::{Failure, FetchedCommit, NewPush};
 use tokio::io::AsyncReadExt as _;
 
+use crate::builds::push;
 use crate::directories::Directories;
 use crate::git::{Git, GitError};
 use crate::lfs::Files;
@@ -27,8 +28,8 @@ const NOTHING_TO_DEPLOY: &str =
     "The push must include a change to the master branch to be deployed.";
 /// Most bytes of the list of refs that are read: some ten thousand.
 const MAX_LIST: u64 = 4 << 20;
-/// Characters of an author's name that are kept.
-const MAX_AUTHOR: usize = 100;
+/// Characters that are kept of a commit's subject and of its author's name.
+const MAX_TEXT: usize = 200;
 
 /// Why a push is rejected.
 #[derive(Debug)]
@@ -78,18 +79,27 @@ pub(crate) async fn run(
     let staged = staged::stage(&directories, context, &received, &updates).await;
     let staged = staged.map_err(|refusal| refused(&refusal))?;
     let blobs = settings.blobs().map_err(|error| refused(&error))?;
-    let files = Files { app: &context.app, blobs: &blobs, limit: context.limit.0 };
-    let (order, source) = prepare(&staged.git, &deployed.new, files, terminal).await?;
-    let repositories = Repositories {
-        directories,
-        blobs: blobs.clone(),
-        controller: settings.controller().map_err(|error| refused(&error))?,
-        limit: context.limit,
-    };
-    repositories.fit(&staged).await.map_err(|error| refused(&error))?;
+    let controller = settings.controller().map_err(|error| refused(&error))?;
+    let repositories = Repositories { directories, blobs, controller, limit: context.limit };
     let requester = &context.requester;
     let push = Push { requester, repositories: &repositories, staged: &staged, updates: &updates };
-    receiver::receive(settings, order, source, Some(push), terminal).await?;
+    let commit = read_commit(&staged.git, &deployed.new).await?;
+    let new = (context.app.as_str(), NewPush { commit: Some(commit.clone()) });
+    push::record(settings, Some(requester), new, terminal, async |build, terminal| {
+        let preparing = async {
+            let files =
+                Files { app: &context.app, blobs: &repositories.blobs, limit: context.limit.0 };
+            let prepared = prepare(&staged.git, &commit, files, terminal).await?;
+            repositories.fit(&staged).await.map_err(|error| refused(&error))?;
+            Ok::<_, Rejected>(prepared)
+        };
+        let (order, source) = tokio::select! {
+            () = receiver::shutdown() => return Err(ReceiveError::Cancelled.into()),
+            prepared = preparing => prepared?,
+        };
+        Ok(receiver::receive(settings, order, source, Some(push), build, terminal).await?)
+    })
+    .await?;
     // git needs room on this disk for the refs it writes when this hook has ended.
     drop(staged);
     Ok(())
@@ -98,22 +108,20 @@ pub(crate) async fn run(
 /// Checks out a commit of an app's own repository, and returns what to build.
 pub(crate) async fn prepare(
     git: &Git,
-    commit: &str,
+    commit: &FetchedCommit,
     files: Files<'_>,
     terminal: &mut Terminal,
 ) -> Result<(Order, Source), Rejected> {
     let app = files.app.to_string();
-    let time = check_out(git, commit).await?;
+    let time = check_out(git, &commit.commit).await?;
     let submodules = submodules::list(git, terminal).await.map_err(|error| refused(&error))?;
     complete(&git.directory, files, terminal).await?;
-    let author = author(git, commit).await?;
-    let meta = [("git", "true"), ("git.commit", commit), ("git.author", author.as_str())];
     let order = Order {
         app,
-        revision: commit.to_owned(),
+        revision: commit.commit.clone(),
         env: BTreeMap::new(),
         defaults: BTreeMap::new(),
-        meta: meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        meta: release_meta(commit),
     };
     Ok((order, Source::Tree { directory: git.directory.clone(), time, submodules }))
 }
@@ -157,11 +165,25 @@ pub(crate) async fn check_out(git: &Git, revision: &str) -> Result<u64, Rejected
     Ok(String::from_utf8_lossy(&time).trim().parse().unwrap_or(0))
 }
 
-/// Who wrote the commit, for the list of releases.
-async fn author(git: &Git, revision: &str) -> Result<String, Rejected> {
-    let name = git.output(&["show", "-s", "--format=%an", revision]).await;
-    let name = name.map_err(|error| refused(&error))?;
-    Ok(String::from_utf8_lossy(&name).trim().chars().take(MAX_AUTHOR).collect())
+/// Reads the subject and the author, for the lists of builds and releases.
+pub(crate) async fn read_commit(git: &Git, commit: &str) -> Result<FetchedCommit, Rejected> {
+    let shown = git.output(&["show", "-s", "--format=%an%n%s", commit]).await;
+    let shown = String::from_utf8_lossy(&shown.map_err(|error| refused(&error))?).into_owned();
+    let (author, message) = shown.split_once('\n').unwrap_or_default();
+    let [author, message] = [author, message]
+        .map(|text| text.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect::<String>());
+    Ok(FetchedCommit { commit: commit.to_owned(), message, author, new_host: String::new() })
+}
+
+/// The metadata of a release of this commit.
+pub(crate) fn release_meta(commit: &FetchedCommit) -> BTreeMap<String, String> {
+    let meta = [
+        ("git", "true"),
+        ("git.commit", &commit.commit),
+        ("git.author", &commit.author),
+        ("git.message", &commit.message),
+    ];
+    meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
 /// Puts files of Git LFS in their place, and lists the links that are left out.

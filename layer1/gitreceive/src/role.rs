@@ -95,7 +95,12 @@ async fn by_hand(
 ) -> Result<(), hook::Rejected> {
     let order = order(args).map_err(hook::Rejected::Because)?;
     let source = Source::Archive(Box::new(std::io::stdin()));
-    receiver::receive(settings, order, source, None, terminal).await.map_err(hook::Rejected::from)
+    let app = order.app.clone();
+    let new = (app.as_str(), controller_api::NewPush { commit: None });
+    builds::push::record(settings, None, new, terminal, async |build, terminal| {
+        Ok(receiver::receive(settings, order, source, None, build, terminal).await?)
+    })
+    .await
 }
 
 const USAGE: &str =

@@ -5,6 +5,8 @@
 
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
+use crate::builds::push::BuildLog;
+
 /// Back to the first column, and the line erased.
 const OVERWRITE: &[u8] = b"\x1b[1G\x1b[K";
 /// A longer line is printed in pieces.
@@ -31,6 +33,13 @@ pub(crate) struct Terminal {
     style: Style,
     line: Vec<u8>,
     error_line: Vec<u8>,
+    log: Option<Log>,
+}
+
+/// The copy of both outputs for the build of a push, and the lines that each has begun.
+struct Log {
+    build: BuildLog,
+    begun: [Vec<u8>; 2],
 }
 
 impl Terminal {
@@ -63,7 +72,24 @@ impl Terminal {
     }
 
     fn new(out: Sink, err: Sink, style: Style) -> Self {
-        Self { out, err, style, line: Vec::new(), error_line: Vec::new() }
+        Self { out, err, style, line: Vec::new(), error_line: Vec::new(), log: None }
+    }
+
+    /// Copies all output from now on to the build's log.
+    pub(crate) fn start_log(&mut self, build: BuildLog) {
+        self.log = Some(Log { build, begun: Default::default() });
+    }
+
+    pub(crate) async fn take_log(&mut self) -> Option<BuildLog> {
+        self.end_line().await;
+        self.log.take().map(|log| log.build)
+    }
+
+    async fn copy_to_log(&mut self, stream: usize, bytes: &[u8]) {
+        let Some(log) = &mut self.log else { return };
+        for line in lines(&mut log.begun[stream], bytes) {
+            log.build.append(&String::from_utf8_lossy(&text(&line))).await;
+        }
     }
 
     /// Whether git writes to a terminal.
@@ -99,6 +125,7 @@ impl Terminal {
             }
         }
         drop(self.out.flush().await);
+        self.copy_to_log(0, bytes).await;
     }
 
     /// Errors of a build, in pieces of any size.
@@ -112,6 +139,7 @@ impl Terminal {
             }
         }
         drop(self.err.flush().await);
+        self.copy_to_log(1, bytes).await;
     }
 
     /// Tells what is left of lines without an end.
@@ -121,6 +149,12 @@ impl Terminal {
         }
         if !self.error_line.is_empty() {
             self.error_output(b"\n").await;
+        }
+        // Raw output is passed on as it is, so only its copy is left.
+        for stream in [0, 1] {
+            if self.log.as_ref().is_some_and(|log| !log.begun[stream].is_empty()) {
+                self.copy_to_log(stream, b"\n").await;
+            }
         }
     }
 }

@@ -54,12 +54,14 @@ impl History {
         let has_numbers = self.releases.iter().any(|release| release.number != 0);
         let has_status = self.releases.len() > 1 || has_commits;
         let by_number = is_terminal && has_numbers;
+        let has_subjects = self.releases.iter().any(|release| release.commit_subject().is_some());
         let columns = [
             ("Release", by_number),
             ("ID", !by_number),
             ("Created", true),
             ("Status", has_status),
             ("Commit", has_commits),
+            ("Subject", is_terminal && has_subjects),
             ("Author", has_authors),
             ("Number", has_numbers && !by_number),
             ("Description", has_numbers),
@@ -80,6 +82,7 @@ impl History {
                 created,
                 status.to_owned(),
                 commit,
+                release.commit_subject().unwrap_or_default(),
                 if is_terminal && author.is_empty() { "unknown".to_owned() } else { author },
                 release.label(),
                 release.description.clone(),

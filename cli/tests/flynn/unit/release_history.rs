@@ -37,3 +37,14 @@ fn table_shows_status_commit_and_author() {
     );
     assert_eq!(history.table(false).render(), want);
 }
+
+#[test]
+fn only_a_terminal_shows_the_subject_shortened_and_escaped() {
+    let git =
+        format!(r#""git.commit":"0123456","git.message":"Fix \u001b[2J{}\nbody""#, "é".repeat(99));
+    let releases = vec![release(IDS[0], &git)];
+    let history = History { releases, current: None, deployments: Vec::new() };
+    let shown = history.table(true).render();
+    assert!(shown.ends_with(&format!("0123456  Fix \\u001b[2J{}...\n", "é".repeat(61))), "{shown}");
+    assert!(!history.table(false).render().contains("Fix"));
+}

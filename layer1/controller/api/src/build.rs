@@ -1,5 +1,4 @@
-//! Builds that no terminal watches: from a git URL, an image reference or an uploaded archive
-//! (docs/adr/0030-unattended-builds.md).
+//! Builds of a push, a git URL, an image reference or an uploaded archive (docs/adr/0030-unattended-builds.md).
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,6 +12,9 @@ use crate::{ArtifactInput, Timestamp};
 
 /// The largest archive that `POST /apps/A/builds/archive` accepts, in bytes.
 pub const MAX_BUILD_ARCHIVE: usize = 2 << 20;
+
+/// The header with which a push names its build when it creates or deploys a release.
+pub const BUILD_HEADER: &str = "flynn-build";
 
 text_enum! {
     /// The state of a build. All but the first two are final.
@@ -236,6 +238,32 @@ impl fmt::Debug for BuildClaim {
     }
 }
 
+/// A build that gitreceive starts at once, for a client that stays connected.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NewPush {
+    /// Absent if the source is an archive.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commit: Option<FetchedCommit>,
+}
+
+/// The build of a push. Like a `BuildClaim`, it is kept by sending a `BuildReport` every few seconds.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PushClaim {
+    #[schemars(extend("format" = "uuid"))]
+    pub id: String,
+    #[schemars(range(min = 0))]
+    pub number: i64,
+    /// Identifies the claim. It has no rights, because a push uses its client's credential.
+    pub token: String,
+}
+
+impl fmt::Debug for PushClaim {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PushClaim").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
 /// The progress of a claimed build. Sending a report twice has the effect of sending it once.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -285,7 +313,7 @@ text_enum! {
     BuildOutcome {
         Succeeded = "succeeded",
         Failed = "failed",
-        /// gitreceive is shutting down. The controller decides what becomes of the build.
+        /// gitreceive is shutting down, or the client of a push has disconnected. The controller decides what becomes of the build.
         Interrupted = "interrupted",
     }
 }

@@ -134,8 +134,9 @@ pub use backup::{BackupOutcome, BackupStatus, ClusterBackup};
 pub use backup_schedule::{BackupSchedule, BackupScheduleUpdate, BackupSettings};
 pub use blob_storage::{BlobStorage, BlobStorageUpdate, BlobUsage};
 pub use build::{
-    Build, BuildClaim, BuildInput, BuildKind, BuildOutcome, BuildOutput, BuildReport, BuildState,
-    ClearedCache, DeployKey, FetchedCommit, GitCredential, GitSource, MAX_BUILD_ARCHIVE, NewBuild,
+    BUILD_HEADER, Build, BuildClaim, BuildInput, BuildKind, BuildOutcome, BuildOutput, BuildReport,
+    BuildState, ClearedCache, DeployKey, FetchedCommit, GitCredential, GitSource,
+    MAX_BUILD_ARCHIVE, NewBuild, NewPush, PushClaim,
 };
 pub use build_deployment::{
     AppSource, BuildDeployment, BuildResult, BuildSettings, BuildStep, DeclaredRoute, META_GIT_URL,
@@ -165,7 +166,8 @@ pub use database::{
 };
 pub use database_engine::DatabaseEngine;
 pub use deployment::{
-    Deployment, DeploymentEvent, DeploymentRequests, DeploymentStatus, REASON_DEPLOY_IN_PROGRESS,
+    CancelDeployment, Cancellation, Deployment, DeploymentEvent, DeploymentRequests,
+    DeploymentStatus, REASON_DEPLOY_IN_PROGRESS, Replacement,
 };
 pub use doctor::{ClusterHost, Diagnosis, Finding, HostState, PlainHttpClient, Remedy, Severity};
 pub use domain::{ClusterCertificate, DomainMigration, DomainMigrationEvent, DomainStatus};

@@ -70,6 +70,16 @@ impl Release {
         meta("slugrunner.stack").is_some() || (is_pushed && meta(META_IMAGE).is_none())
     }
 
+    /// The first line of the message of the commit that was built, shortened for a list. It is not escaped.
+    pub fn commit_subject(&self) -> Option<String> {
+        const MAX_CHARACTERS: usize = 72;
+        let subject = self.meta.get("git.message")?.trim().lines().next()?;
+        Some(match subject.chars().nth(MAX_CHARACTERS) {
+            Some(_) => subject.chars().take(MAX_CHARACTERS - 3).chain("...".chars()).collect(),
+            None => subject.to_owned(),
+        })
+    }
+
     /// The number in the form `v12`, or the ID if the release has no number.
     pub fn label(&self) -> String {
         match (self.number, &self.id) {

@@ -33,6 +33,9 @@ pub struct RollbackPreview {
     pub variables: Vec<VariableChange>,
     /// The changes of process types, limits and files, such as `Remove process type worker`.
     pub settings: Vec<String>,
+    /// Present if every deployment of the requested release has failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// Send it as `preview` with the deployment, which is then refused if it would have another result. Viewers get none.
     #[serde(skip_serializing_if = "absent")]
     pub token: String,

@@ -22,9 +22,10 @@ const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, number, state, ki
      author, requester ->> 'name' AS requested_by, release_id::text AS release_id, error, created_at, started_at, \
      finished_at, artifact_id::text AS artifact_id, failure";
 const LOCK: i64 = 0x6275_696c_6473;
-/// The queued builds of apps that have no running one, and to which no database is being added.
+/// The queued builds of apps that have no running one from the queue, and to which no database is being added.
 const STARTABLE: &str = "builds AS build WHERE state = 'queued' AND finished_at IS NULL AND NOT EXISTS ( \
-     SELECT 1 FROM builds WHERE app_id = build.app_id AND state = 'running' AND finished_at IS NULL) \
+     SELECT 1 FROM builds WHERE app_id = build.app_id AND state = 'running' AND finished_at IS NULL \
+       AND NOT is_attached) \
      AND NOT EXISTS (SELECT 1 FROM operations WHERE app_id = build.app_id AND finished_at IS NULL \
        AND request ->> 'kind' = 'add')";
 
@@ -34,7 +35,8 @@ pub(crate) struct NewBuild<'a> {
     pub(crate) kind: BuildKind,
     pub(crate) source: &'a str,
     pub(crate) commit: &'a str,
-    pub(crate) input: &'a BuildInput,
+    /// None for a push, whose source only gitreceive has.
+    pub(crate) input: Option<&'a BuildInput>,
     pub(crate) requester: &'a Principal,
 }
 
@@ -62,6 +64,8 @@ pub(crate) struct Unfinished {
     /// The digest of the claim's token. None once the claim has ended.
     pub(crate) claim: Option<Vec<u8>>,
     pub(crate) is_artifact_only: bool,
+    /// It belongs to a push, and was never queued.
+    pub(crate) is_attached: bool,
     pub(crate) attempts: i32,
     pub(crate) output_length: i64,
 }
@@ -85,18 +89,24 @@ pub(crate) async fn find(db: &impl Db, app: &AppId, id_or_number: &str) -> Resul
     one(db, &query, params! { app.as_str(), id, number }, from_row).await
 }
 
-/// Adds a queued build, and deletes the finished ones before the newest `kept`.
+/// Adds a build, which is queued if it has an input and running otherwise. Deletes the finished ones
+/// before the newest `kept`.
 pub(crate) async fn insert(change: &Change<'_>, new: &NewBuild<'_>, kept: i64) -> Result<Build> {
     let query = format!(
-        "INSERT INTO builds (app_id, number, key_app_id, kind, source, commit_id, input, requester, is_artifact_only) \
+        "INSERT INTO builds (app_id, number, key_app_id, kind, source, commit_id, input, requester, is_artifact_only, \
+           is_attached, state) \
          VALUES ($1::text::uuid, (SELECT coalesce(max(number), 0) + 1 FROM builds WHERE app_id = $1::text::uuid), \
-           $2::text::uuid, $3, $4, $5, $6, $7, $8) RETURNING {COLUMNS}"
+           $2::text::uuid, $3, $4, $5, $6, $7, $8, $9, CASE WHEN $9 THEN 'running' ELSE 'queued' END) \
+         RETURNING {COLUMNS}"
     );
     let (app, key_app, kind) = (new.app.as_str(), new.key_app.as_str(), new.kind.as_str());
-    let (input, requester) = (BUILD_INPUT.encrypt(change, new.input)?, Json(new.requester));
-    let is_artifact = matches!(new.input, BuildInput::Artifact(_));
-    let values =
-        params! { app, key_app, kind, new.source, new.commit, input, requester, is_artifact };
+    let input = new.input.map(|input| BUILD_INPUT.encrypt(change, input)).transpose()?;
+    let requester = Json(new.requester);
+    let is_artifact = matches!(new.input, Some(BuildInput::Artifact(_)));
+    let is_attached = new.input.is_none();
+    let values = params! {
+        app, key_app, kind, new.source, new.commit, input, requester, is_artifact, is_attached,
+    };
     let build = one(change.tx(), &query, values, from_row).await?;
     let query = "DELETE FROM builds WHERE app_id = $1::text::uuid AND number <= $2 AND finished_at IS NOT NULL";
     execute(change.tx(), query, params! { app, build.number - kept }).await?;
@@ -155,7 +165,7 @@ fn startable_in(Selection { queue, reserved }: Selection) -> String {
     }
     format!(
         "{startable} AND NOT EXISTS (SELECT 1 FROM builds JOIN apps AS other ON other.id = builds.app_id \
-           WHERE state = 'running' AND finished_at IS NULL \
+           WHERE state = 'running' AND finished_at IS NULL AND NOT is_attached \
            AND other.team = (SELECT team FROM apps WHERE id = build.app_id) \
            AND (other.meta ? '{META_COMPOSE_LINK}') = {is_project})"
     )
@@ -171,7 +181,7 @@ pub(crate) async fn next(db: &impl Db, selection: Selection) -> Result<Option<St
     let query = format!(
         "SELECT id::text AS id FROM {startable} ORDER BY ( \
            SELECT count(*) FROM builds JOIN apps ON apps.id = app_id WHERE state = 'running' AND finished_at IS NULL \
-           AND team = (SELECT team FROM apps WHERE id = build.app_id)), created_at LIMIT 1"
+           AND NOT is_attached AND team = (SELECT team FROM apps WHERE id = build.app_id)), created_at LIMIT 1"
     );
     first(db, &query, &[], |row| rows::text(row, "id")).await
 }
@@ -190,8 +200,8 @@ pub(crate) async fn unfinished(change: &Change<'_>, id: &str) -> Result<Option<U
     let app = "SELECT 1 FROM apps WHERE id = (SELECT app_id FROM builds WHERE id = $1::text::uuid) FOR KEY SHARE";
     execute(change.tx(), app, &[&id]).await?;
     let query = format!(
-        "SELECT {COLUMNS}, key_app_id::text AS key_app_id, requester, claim, is_artifact_only, attempts, output_length \
-         FROM builds WHERE id = $1::text::uuid AND finished_at IS NULL FOR NO KEY UPDATE"
+        "SELECT {COLUMNS}, key_app_id::text AS key_app_id, requester, claim, is_artifact_only, is_attached, attempts, \
+           output_length FROM builds WHERE id = $1::text::uuid AND finished_at IS NULL FOR NO KEY UPDATE"
     );
     let read = |row: &Row| {
         Ok(Unfinished {
@@ -200,6 +210,7 @@ pub(crate) async fn unfinished(change: &Change<'_>, id: &str) -> Result<Option<U
             requester: rows::maybe_json(row, "requester")?.ok_or(Error::NotFound)?,
             claim: row.try_get("claim")?,
             is_artifact_only: row.try_get("is_artifact_only")?,
+            is_attached: row.try_get("is_attached")?,
             attempts: row.try_get("attempts")?,
             output_length: row.try_get("output_length")?,
         })
@@ -212,6 +223,24 @@ pub(crate) async fn start(change: &Change<'_>, id: &str, claim: &[u8]) -> Result
     let query = "UPDATE builds SET state = 'running', claim = $2, started_at = now(), attempts = attempts + 1 \
          WHERE id = $1::text::uuid RETURNING input";
     one(change.tx(), query, params! { id, claim }, |row| BUILD_INPUT.required(row)).await
+}
+
+/// Gives the build of a push its claim.
+pub(crate) async fn attach(
+    change: &Change<'_>,
+    id: &str,
+    claim: &[u8],
+    attempts: i32,
+) -> Result<()> {
+    let query =
+        "UPDATE builds SET claim = $2, started_at = now(), attempts = $3 WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id, claim, attempts }).await
+}
+
+/// How many pushes to the app are running.
+pub(crate) async fn count_attached(db: &impl Db, app: &AppId) -> Result<i64> {
+    let query = "SELECT count(*) FROM builds WHERE app_id = $1::text::uuid AND is_attached AND finished_at IS NULL";
+    one(db, query, &[&app.as_str()], |row| Ok(row.try_get(0)?)).await
 }
 
 pub(crate) async fn renew(change: &Change<'_>, id: &str, lease: Duration) -> Result<()> {
@@ -278,6 +307,19 @@ pub(crate) async fn set_release(change: &Change<'_>, token: &str, id: &ReleaseId
     execute(change.tx(), query, params! { token, id.as_str() }).await
 }
 
+/// Records the release of a push. False if the app has no such build, or its claim has ended.
+pub(crate) async fn set_release_of_push(
+    change: &Change<'_>,
+    app: &AppId,
+    id: &str,
+    release: &ReleaseId,
+) -> Result<bool> {
+    let query = "UPDATE builds SET release_id = $3::text::uuid WHERE app_id = $1::text::uuid AND id = $2::text::uuid \
+         AND is_attached AND claim IS NOT NULL RETURNING 1";
+    exists(change.tx(), query, params! { app.as_str(), rows::uuid_form(id), release.as_str() })
+        .await
+}
+
 /// The status of the deployment of the build's release. None if it has not begun.
 pub(crate) async fn deployment(db: &impl Db, build: &Build) -> Result<Option<DeploymentStatus>> {
     let Some(release) = &build.release else { return Ok(None) };
@@ -287,6 +329,14 @@ pub(crate) async fn deployment(db: &impl Db, build: &Build) -> Result<Option<Dep
            (SELECT 'complete' FROM apps WHERE id = $1::text::uuid AND release_id = $2::text::uuid)) AS status";
     let values = params! { build.app.as_str(), release.as_str() };
     one(db, query, values, |row| rows::maybe(row, "status")).await
+}
+
+/// The error of the deployment of the build's release, if that was canceled or replaced.
+pub(crate) async fn deployment_cancellation(db: &impl Db, build: &Build) -> Result<Option<String>> {
+    let query = "SELECT failure FROM deployments WHERE app_id = $1::text::uuid AND new_release_id = $2::text::uuid \
+         AND cancellation IS NOT NULL AND failure IS NOT NULL LIMIT 1";
+    let values = params! { build.app.as_str(), rows::text_of(build.release.as_ref()) };
+    first(db, query, values, |row| rows::text(row, "failure")).await
 }
 
 /// Appends to the output, and deletes what precedes its last `kept` bytes.

@@ -176,6 +176,8 @@ pub const MIGRATIONS: Migrations = &[
     ("V60__database_servers", include_str!("../../migrations/V60__database_servers.sql")),
     ("V63__former_servers", include_str!("../../migrations/V63__former_servers.sql")),
     ("V64__startup_probe", include_str!("../../migrations/V64__startup_probe.sql")),
+    ("V65__builds_of_pushes", include_str!("../../migrations/V65__builds_of_pushes.sql")),
+    ("V66__canceled_deployments", include_str!("../../migrations/V66__canceled_deployments.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

@@ -311,3 +311,17 @@ pub(crate) async fn other_apps(
     let found = query_rows(db, query, &[&release.as_str(), &app.as_str()]).await?;
     found.iter().map(|row| rows::parsed(row, "app_id")).collect()
 }
+
+/// Why the latest attempt to deploy the release failed, if all of them have. A build that ended between creating
+/// the release and deploying it is such an attempt.
+pub(crate) async fn deployment_failure(db: &impl Db, release: &Release) -> Result<Option<String>> {
+    let query = "SELECT (array_agg(coalesce(failure, '') ORDER BY created_at DESC))[1] AS failure FROM ( \
+           SELECT failure, created_at, status = 'failed' AS is_failed FROM deployments \
+             WHERE app_id = $1::text::uuid AND new_release_id = $2::text::uuid \
+           UNION ALL SELECT error, created_at, state IN ('failed', 'canceled') FROM builds \
+             WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid AND finished_at IS NOT NULL) AS attempts \
+         HAVING bool_and(is_failed)";
+    let values =
+        params! { rows::text_of(release.app_id.as_ref()), rows::text_of(release.id.as_ref()) };
+    super::first(db, query, values, |row| rows::text(row, "failure")).await
+}

@@ -97,3 +97,26 @@ async fn a_failed_upload_shows_that_its_directory_is_saved() {
     }
     assert!(!page.contains("Use apps/site"), "{page}");
 }
+
+#[tokio::test]
+async fn a_failed_push_is_shown_with_its_subject_and_cannot_be_started_again() {
+    let site = Site::start().await;
+    let api = site.cluster.api();
+    site.cluster.post("/apps", r#"{"name": "shop"}"#).await;
+    let deployer = site.login("ada", "deployer", On::App("shop")).await;
+    let push = r#"{"commit": {"commit": "abcdef0123", "message": "Add the <b>cart"}}"#;
+    let claim =
+        api.record_push("shop", &serde_json::from_str(push).unwrap()).await.unwrap().unwrap();
+    assert!(deployer.get("/apps/shop/builds/1").await.body.contains("Cancel build"));
+    let report = BuildReport {
+        token: claim.token,
+        outcome: Some(BuildOutcome::Failed),
+        failure: Some(Box::new(Failure::new(FailureKind::BuildError, "the cause", ""))),
+        ..BuildReport::default()
+    };
+    api.report_build(&claim.id, &report).await.unwrap();
+    for path in ["/apps/shop", "/apps/shop/deployments", "/apps/shop/builds/1"] {
+        let page = deployer.get(path).await.body;
+        assert!(page.contains("Add the &#60;b&#62;cart") && !page.contains("/again"), "{page}");
+    }
+}

@@ -1,8 +1,9 @@
 //! Runs the builds that the controller has queued (docs/adr/0030-unattended-builds.md). Like a push, each one is a
 //! process of its own (`process`). This module claims builds, starts those processes and passes their output to
-//! `reporter`.
+//! `reporter`. A push passes its output to the same reporter through `push`.
 
 pub(crate) mod process;
+pub(crate) mod push;
 mod reporter;
 
 use std::io;
@@ -21,7 +22,7 @@ use tokio::sync::{Semaphore, mpsc};
 use uuid::Uuid;
 
 use self::process::{Assignment, Message};
-use self::reporter::{Event, Exit};
+use self::reporter::{Claim, Event, Exit};
 use crate::config::Config;
 use crate::directories::Directories;
 use crate::orphans::Pushes;
@@ -35,8 +36,6 @@ const RESERVE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_LINE: u64 = 16 << 10;
 /// A message with the longest failure fits.
 const MAX_MESSAGE: u64 = 128 << 10;
-/// Lines that wait for the controller. Beyond them, the build waits.
-const QUEUE: usize = 256;
 
 #[derive(Debug)]
 pub(crate) struct Builds {
@@ -94,7 +93,7 @@ impl Builds {
 
     async fn run(&self, claim: BuildClaim) {
         tracing::info!(app = %claim.app, build = claim.id, "starting a build");
-        let (events, received) = mpsc::channel(QUEUE);
+        let (events, received) = mpsc::channel(reporter::QUEUE);
         let building = async {
             let exit = self.supervise(&claim, &events).await.unwrap_or_else(|error| {
                 Exit::failed(format!("gitreceive cannot run the build: {error}"), None)
@@ -102,7 +101,8 @@ impl Builds {
             // The reporter is gone if the claim was lost.
             drop(events.send(Event::Ended(exit)).await);
         };
-        tokio::join!(building, reporter::run(&self.controller, &claim, received));
+        let claim = Claim { id: &claim.id, token: &claim.token, position: claim.position };
+        tokio::join!(building, reporter::run(&self.controller, claim, received));
     }
 
     /// Runs the build's process until it exits, the claim is lost or the server stops.
@@ -147,8 +147,7 @@ async fn converse(
     child.stdin.take().ok_or_else(missing)?.write_all(assignment).await?;
     let output = async {
         while let Some(line) = next_line(&mut stdout, MAX_LINE).await {
-            let text = line.chars().filter(|c| !c.is_control() || *c == '\t').chain(['\n']);
-            drop(events.send(Event::Line(text.collect())).await);
+            drop(events.send(Event::line(&line)).await);
         }
     };
     let messages = async {

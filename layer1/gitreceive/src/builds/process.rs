@@ -16,12 +16,13 @@ use serde::{Deserialize, Serialize};
 use slug::FetchRequest;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
+use super::reporter::Exit;
 use crate::directories::Directories;
 use crate::git::{Git, GitError};
 use crate::hook::{self, Rejected, refused};
 use crate::lfs::Files;
 use crate::receiver::fetch_job::{self, Fetch};
-use crate::receiver::{self, BUILD_FAILED, Order, ReceiveError};
+use crate::receiver::{self, Order, ReceiveError};
 use crate::repository::Repositories;
 use crate::settings::Settings;
 use crate::source::Source;
@@ -30,9 +31,6 @@ use crate::{submodules, tree};
 
 /// The name under which the program runs a build.
 pub(crate) const NAME: &str = "flynn-build";
-/// Characters that are kept of an error, and of a commit's message or author.
-const MAX_ERROR: usize = 2000;
-const MAX_TEXT: usize = 200;
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct Assignment {
@@ -53,27 +51,12 @@ pub(super) enum Message {
 }
 
 pub(crate) async fn run(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejected> {
-    let (text, failure) = match build(settings, terminal).await {
-        done @ (Ok(()) | Err(Rejected::Reported)) => return done,
-        Err(Rejected::Because(text)) => (text, None),
-        Err(Rejected::Failed(text, failure)) => (with_cause(&text, &failure), Some(failure)),
-    };
+    let Err(rejected) = build(settings, terminal).await else { return Ok(()) };
+    let exit = Exit::from(&rejected);
     // The receiver's advice is worded for a push.
-    let text = text.replace("push again", "start the build again");
-    send(&Message::Failed(text.chars().take(MAX_ERROR).collect(), failure)).await;
+    let error = exit.error.replace("push again", "start the build again");
+    send(&Message::Failed(error, exit.failure)).await;
     Err(Rejected::Reported)
-}
-
-/// A build's error is also shown without its output, where a push has the cause in the lines above.
-fn with_cause(text: &str, failure: &Failure) -> String {
-    let summary = failure.summary.as_str();
-    match text.strip_suffix(summary) {
-        Some(BUILD_FAILED) => summary.to_owned(),
-        _ if failure.lines.iter().any(|line| line.trim() == summary) && !text.contains(summary) => {
-            format!("{text}: {summary}")
-        }
-        _ => text.to_owned(),
-    }
 }
 
 async fn send(message: &Message) {
@@ -115,6 +98,8 @@ async fn build(settings: &Settings, terminal: &mut Terminal) -> Result<(), Rejec
             };
             repository = repositories.open(app).await.map_err(|error| refused(&error))?;
             require_commit(&repository.git, &commit).await?;
+            let commit = hook::read_commit(&repository.git, &commit).await?;
+            send(&Message::Fetched(commit.clone())).await;
             let files = Files { app, blobs: &repositories.blobs, limit: limit.0 };
             let source;
             (order, source) = hook::prepare(&repository.git, &commit, files, terminal).await?;
@@ -190,26 +175,17 @@ async fn check_out(
     order: &mut Order,
     terminal: &mut Terminal,
 ) -> Result<Source, Rejected> {
-    let shown = git.output(&["show", "-s", "--format=%an%n%s", &commit]).await;
-    let shown = String::from_utf8_lossy(&shown.map_err(|error| refused(&error))?).into_owned();
-    let (author, message) = shown.split_once('\n').unwrap_or_default();
-    let [author, message] = [author, message]
-        .map(|text| text.chars().filter(|c| !c.is_control()).take(MAX_TEXT).collect::<String>());
+    let fetched = hook::read_commit(git, &commit).await?;
+    let FetchedCommit { message, author, .. } = &fetched;
     if !new_host.is_empty() {
         terminal
             .print_line(&format!("       Trusting this host key from now on: {new_host}"))
             .await;
     }
     terminal.print_line(&format!("       {commit:.7} {message} ({author})")).await;
-    let meta = [
-        ("git", "true"),
-        ("git.commit", &commit),
-        ("git.author", &author),
-        ("git.message", &message),
-    ];
-    order.meta.extend(meta.map(|(key, value)| (key.to_owned(), value.to_owned())));
-    order.revision.clone_from(&commit);
-    send(&Message::Fetched(FetchedCommit { commit, message, author, new_host })).await;
+    order.meta.extend(hook::release_meta(&fetched));
+    order.revision = commit;
+    send(&Message::Fetched(FetchedCommit { new_host, ..fetched })).await;
     let time = hook::check_out(git, &order.revision).await?;
     let submodules = submodules::list(git, terminal).await.map_err(|error| refused(&error))?;
     let found = tree::look_through(&git.directory).map_err(|error| refused(&error))?;

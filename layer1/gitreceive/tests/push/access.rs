@@ -138,9 +138,13 @@ async fn a_push_changes_the_app_with_the_credential_of_its_sender() {
 
     work.push_ok(&url(&world, "admin-token", NAME), &["master"]).await;
     let state = world.controller.snapshot();
-    let is_change = |call: &&String| !call.starts_with("GET ") && !call.contains("/authorize");
+    let is_change = |call: &&String| {
+        !["GET ", "/authorize", "PUT /build-claims/"].iter().any(|part| call.contains(part))
+    };
     let changes: Vec<_> = state.accounts.calls.iter().filter(is_change).cloned().collect();
     let want = [
+        format!("POST /apps/{APP}/pushes deployer-token"),
+        format!("POST /apps/{APP}/pushes admin-token"),
         "POST /providers/redis/resources admin-token".to_owned(),
         format!("POST /apps/{APP}/jobs {KEY}"),
         format!("POST /apps/{APP}/deploy-build admin-token"),

@@ -17,7 +17,7 @@ use crate::world::World;
 pub(crate) struct Queue {
     next: Option<BuildClaim>,
     pub(crate) reports: Vec<BuildReport>,
-    is_canceled: bool,
+    pub(crate) is_canceled: bool,
     /// Whether the build was claimed for a reserved slot.
     was_reserved: bool,
 }

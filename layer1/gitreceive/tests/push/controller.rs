@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{broadcast, watch};
 
-use crate::{access, builds, compose, ssh};
+use crate::{access, builds, compose, records, ssh};
 
 pub(crate) const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 pub(crate) const NAME: &str = "demo";
@@ -56,6 +56,7 @@ pub(crate) struct Inner {
     pub(crate) accounts: access::Accounts,
     pub(crate) ssh: ssh::Keys,
     pub(crate) queue: builds::Queue,
+    pub(crate) records: records::Records,
     pub(crate) projects: compose::Projects,
     /// The team that owns the app.
     pub(crate) team: &'static str,
@@ -88,6 +89,10 @@ pub(crate) struct Plan {
     /// The layers of slugs, and a layer that only builds need.
     pub(crate) layers: Vec<Value>,
     pub(crate) tools: Vec<Value>,
+    /// The layers of installs.
+    pub(crate) dependencies: Vec<Value>,
+    /// If set, builds report their artifact, and exit with this status once it is deployed.
+    pub(crate) exit_after_deployment: Option<u32>,
     /// Whether slugs look like those of a builder that did not read its runtime layers back.
     pub(crate) is_unverified: bool,
 }
@@ -105,6 +110,8 @@ impl Default for Plan {
             set_before_deploy: None,
             layers: Vec::new(),
             tools: Vec::new(),
+            dependencies: Vec::new(),
+            exit_after_deployment: None,
             is_unverified: false,
         }
     }
@@ -170,6 +177,7 @@ impl Controller {
             .route("/providers/redis", get(Json(json!({"id": RUNNER}))))
             .route("/providers/redis/status", get(Json(json!({"started": true}))))
             .route("/providers/redis/resources", post(create_resource))
+            .route("/apps/{app}/pushes", post(records::create))
             .route("/build-claims", post(builds::claim))
             .route("/build-claims/{id}", axum::routing::put(builds::report))
             .route("/ssh/host-key", get(ssh::host_key))
@@ -251,6 +259,7 @@ async fn artifact(State(controller): World, Path(id): Path<String>) -> Response 
     if !state.plan.tools.is_empty() {
         meta["slugbuilder.tools"] = json!(json!(state.plan.tools).to_string());
     }
+    meta["slugbuilder.dependencies"] = json!(json!(state.plan.dependencies).to_string());
     let verified = if state.plan.is_unverified { "true" } else { "read-back" };
     meta["slugbuilder.runtimes_verified"] = json!(verified);
     let manifest = json!({"_type": "application/vnd.flynn.image.manifest.v1+json",
@@ -271,8 +280,10 @@ async fn create_artifact(State(controller): World, Json(mut image): Json<Value>)
 /// Merges with the real controller's code.
 async fn deploy_build(
     State(controller): World,
+    headers: axum::http::HeaderMap,
     Json(request): Json<NewBuildDeployment>,
 ) -> Response {
+    controller.state().records.named.extend(headers.get(controller_api::BUILD_HEADER).cloned());
     let (step, build) = (request.step.unwrap(), &request.build);
     let slug = Path(build.artifact.as_ref().unwrap().to_string());
     let slug = artifact(State(controller.clone()), slug).await.into_body();
@@ -344,7 +355,7 @@ fn deploy(controller: &Controller, order: &Value) -> Value {
     controller.state().deployments.insert(id.clone(), ended);
     let event = |status, error: &str| {
         json!({"deployment": id, "release": order["id"], "status": status,
-            "job_type": "web", "error": error})
+            "job_type": "web", "error": error, "canceled": error.contains("was canceled")})
     };
     controller.tell("deployment", &id, &event("pending", ""));
     if is_first {
@@ -502,11 +513,22 @@ async fn work(controller: &Controller, at: usize, mut writer: impl tokio::io::As
         ServerFrame::Data(Stream::Stdout, bytes.slice(..half)),
         ServerFrame::Data(Stream::Stdout, bytes.slice(half..)),
         ServerFrame::Data(Stream::Stderr, plan.errors.into()),
-        ServerFrame::Exit(status),
     ];
     for frame in frames {
         writer.write_all(&frame.encode()).await.unwrap();
     }
+    if plan.exit_after_deployment.is_some() {
+        for stream in [Stream::Stdout, Stream::Stderr] {
+            let mark = ServerFrame::Data(stream, Bytes::from_static(slug::PUBLISHED));
+            writer.write_all(&mark.encode()).await.unwrap();
+        }
+        writer.flush().await.unwrap();
+        while controller.state().releases.len() <= at {
+            tokio::time::sleep(std::time::Duration::from_millis(5)).await;
+        }
+    }
+    let exit = ServerFrame::Exit(plan.exit_after_deployment.unwrap_or(status));
+    writer.write_all(&exit.encode()).await.unwrap();
     writer.flush().await.unwrap();
 }
 

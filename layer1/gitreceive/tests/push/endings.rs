@@ -1,8 +1,10 @@
 //! Pushes that do not come to their end: the person goes away, the platform goes away, a store fails.
 
+use controller_api::BuildOutcome;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::time::Duration;
 
+use crate::builds::finished;
 use crate::controller::until;
 use crate::world::{World, noise};
 
@@ -45,6 +47,7 @@ async fn a_person_who_interrupts_a_push_ends_its_build() {
     assert!(!git.wait().await.unwrap().success());
     until("the build is asked to end", || build().unwrap().signals == [15]).await;
     until("nothing is left", || world.working_copies() == 0).await;
+    assert_eq!(finished(&world).await.0, BuildOutcome::Interrupted);
     assert!(world.controller.state().releases.is_empty());
     assert!(world.blobs.names().is_empty());
     until("the token is revoked", || is_revoked(&world, 0)).await;

@@ -16,6 +16,7 @@ mod http;
 mod large;
 mod lfs;
 mod pushes;
+mod records;
 mod refusals;
 mod releases;
 mod ssh;

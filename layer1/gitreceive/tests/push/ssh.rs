@@ -140,6 +140,7 @@ async fn openssh_pushes_and_clones_with_the_role_of_its_key() {
     let (accepted, output) = run(&mut ssh.git("deployer-token", &PUSH)).await;
     assert!(accepted && output.contains("remote: =====> Application deployed"), "{output}");
     assert_eq!(ssh.world.controller.state().releases[0]["meta"]["git.commit"], commit);
+    assert!(crate::builds::finished(&ssh.world).await.1.ends_with("Application deployed\n"));
     let calls = ssh.world.controller.snapshot().accounts.calls;
     assert!(calls.contains(&format!("POST /apps/{APP}/deploy-build deployer-token")), "{calls:?}");
     let (accepted, output) = run(&mut ssh.git("deployer-token", &PUSH)).await;

@@ -19,6 +19,19 @@ impl Client {
         self.http.post_json(&path(&["apps", app, "deploy-build"]), request).await
     }
 
+    /// Like [`Self::deploy_build`], for the push whose build has this ID. Fails if that build was canceled.
+    pub async fn deploy_push(
+        &self,
+        app: &str,
+        build: &str,
+        request: &NewBuildDeployment,
+    ) -> Result<BuildDeployment> {
+        let post =
+            kit_http::Request::new(http::Method::POST, &path(&["apps", app, "deploy-build"]));
+        let name = http::HeaderName::from_static(crate::BUILD_HEADER);
+        self.http.call(post.header(name, build)?.json(request)?).await
+    }
+
     /// The source of the app's latest build, if it has a build.
     pub async fn app_source(&self, app: &str) -> Result<Option<AppSource>> {
         self.http.get_json(&path(&["apps", app, "source"])).await

@@ -11,8 +11,8 @@ use kit_http::{ClientError, Ignored, Request, SseError};
 use super::{Client, path};
 use crate::{
     App, AppSetup, BUILD_CONTEXT_TIMEOUT, Build, BuildClaim, BuildContext, BuildOutput, BuildQueue,
-    BuildReport, ClearedCache, ComposeLink, DeployKey, NewBuild, NewSshKey, SshKey, SshLogin,
-    SshSecret, SshServer,
+    BuildReport, ClearedCache, ComposeLink, DeployKey, NewBuild, NewPush, NewSshKey, PushClaim,
+    SshKey, SshLogin, SshSecret, SshServer,
 };
 
 type Result<T> = std::result::Result<T, ClientError>;
@@ -129,6 +129,11 @@ impl Client {
     /// Waits some seconds for a queued build that is not part of a compose project.
     pub async fn claim_build(&self) -> Result<Option<BuildClaim>> {
         self.http.call(Request::new(Method::POST, "/build-claims").timeout(CLAIM_TIMEOUT)).await
+    }
+
+    /// For gitreceive: adds a running build for a push. None for a system app, which has no builds.
+    pub async fn record_push(&self, app: &str, push: &NewPush) -> Result<Option<PushClaim>> {
+        self.http.post_json(&path(&["apps", app, "pushes"]), push).await
     }
 
     /// For gitreceive. Fails with a conflict if the build was canceled or its claim has expired.

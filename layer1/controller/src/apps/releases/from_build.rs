@@ -3,9 +3,11 @@
 
 use axum::extract::Path;
 use controller_api::{
-    App, BuildDeployment, BuildResult, BuildStep, MAX_PROCESS_COUNT, NewBuildDeployment, Release,
+    App, BUILD_HEADER, BuildDeployment, BuildResult, BuildStep, MAX_PROCESS_COUNT,
+    NewBuildDeployment, Release,
 };
-use kit_http::Json;
+use http::HeaderMap;
+use kit_http::{ApiError, Json};
 use kit_ids::ReleaseId;
 use kit_pg::GenericClient;
 
@@ -30,6 +32,7 @@ pub(crate) async fn deploy(
     caller: Caller,
     Path(app): Path<String>,
     author: Author,
+    headers: HeaderMap,
     JsonBody(request): JsonBody<NewBuildDeployment>,
 ) -> Result<Json<BuildDeployment>> {
     check(&caller, &request.build)?;
@@ -41,6 +44,14 @@ pub(crate) async fn deploy(
     fields::strategy(&caller, app.strategy)?;
     store::deployments::refuse_concurrent(&change, &app).await?;
     let mut response = perform(&mut change, &caller, &app, request, &author).await?;
+    // This keeps the build from being canceled until the transaction ends.
+    if let (Some(build), Some(release)) = (headers.get(BUILD_HEADER), &response.release.id) {
+        let build = build.to_str().unwrap_or_default();
+        if !store::builds::set_release_of_push(&change, &id, build, release).await? {
+            let text = "the push's build was canceled or has expired: see `flynn build`";
+            return Err(ApiError::precondition_failed(text).into());
+        }
+    }
     if let Some(routes) = routes.filter(|_| response.deployment.is_some()) {
         Box::pin(routes.apply(&controller, &mut change, &caller, &app, &mut response)).await?;
     }
@@ -112,6 +123,8 @@ async fn perform(
         let app = App { strategy: strategy.or(app.strategy), ..app.clone() };
         planned.deployment =
             Some(deployments::start(change, caller, &app, release, kept.counts).await?);
+    } else {
+        super::kept::record_failure(change, app, release, "the release command failed").await?;
     }
     Ok(planned)
 }

@@ -85,7 +85,7 @@ impl Kept {
             Ok(next) => next,
             Err(Error::Api(refusal)) => {
                 change.roll_back_to(savepoint).await?;
-                record_refusal(change, &app, &failed, &refusal.message).await?
+                record_failure(change, &app, &failed, &refusal.message).await?
             }
             Err(error) => return Err(error),
         };
@@ -134,7 +134,8 @@ pub(super) fn copy(app: &App, mut release: Release) -> Release {
     Release { id: None, app_id: app.id.clone(), ..release }
 }
 
-async fn record_refusal(
+/// Records a deployment of `release` that failed before it could start.
+pub(super) async fn record_failure(
     change: &mut Change<'_>,
     app: &App,
     release: &Release,

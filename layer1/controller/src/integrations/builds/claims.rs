@@ -1,7 +1,7 @@
 //! The endpoints through which gitreceive takes builds and reports on them.
 //!
 //! A claim is a token with the requester's role on the app. Revoking it both ends the claim and fences its holder,
-//! which needs the token to create a release and to deploy.
+//! which needs the token to create a release and to deploy. The claim of a push has no rights: see `pushes`.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::store::builds::{Selection, Setup, Unfinished};
 use crate::store::change::Change;
 
 /// How long a claim lasts without a report.
-const LEASE: Duration = Duration::from_secs(60);
+pub(super) const LEASE: Duration = Duration::from_secs(60);
 /// How long a request waits for a build, and how often it checks the queue.
 const WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -165,7 +165,15 @@ pub(crate) async fn report(
                 store::builds::set_failure(&change, &id, &failure.bounded()).await?;
             }
             let error = single_line(&report.error, MAX_ERROR);
-            store::builds::finish(&change, &id, BuildState::Failed, &error).await?;
+            super::finish_failed(&change, &running.build, &error).await?;
+        }
+        // Usually its user has pressed Ctrl-C, which is no failure of the app.
+        Some(BuildOutcome::Interrupted)
+            if running.is_attached
+                && store::builds::deployment(change.tx(), &running.build).await?.is_none() =>
+        {
+            let reason = "the client disconnected, or gitreceive was stopped";
+            super::finish_canceled(&change, &running.build, reason.to_owned()).await?;
         }
         Some(BuildOutcome::Interrupted) => recovery::settle(&change, &running).await?,
     }
@@ -189,15 +197,23 @@ async fn finish_with_artifact(
     store::builds::finish(change, id, state, error).await.map(drop)
 }
 
-async fn record_fetch(
+pub(super) async fn set_commit(
     change: &Change<'_>,
-    running: &Unfinished,
+    id: &str,
     fetched: &FetchedCommit,
 ) -> Result<()> {
     let [commit, message, author] = [&fetched.commit, &fetched.message, &fetched.author]
         .map(|text| single_line(text, MAX_TEXT));
     let commit = FetchedCommit { commit, message, author, new_host: String::new() };
-    store::builds::set_commit(change, &running.build.id, &commit).await?;
+    store::builds::set_commit(change, id, &commit).await
+}
+
+async fn record_fetch(
+    change: &Change<'_>,
+    running: &Unfinished,
+    fetched: &FetchedCommit,
+) -> Result<()> {
+    set_commit(change, &running.build.id, fetched).await?;
     let (app, line) = (&running.key_app, single_line(&fetched.new_host, MAX_ERROR));
     if !line.is_empty()
         && !store::ssh_keys::add_known_host(change, app, &line, MAX_KNOWN_HOSTS).await?

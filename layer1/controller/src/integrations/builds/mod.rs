@@ -1,6 +1,6 @@
-//! Builds that no terminal watches (docs/adr/0030-unattended-builds.md). The controller queues them and keeps their
-//! state and output; gitreceive runs them. `input` checks requests, `claims` is gitreceive's side, and `recovery`
-//! settles the builds that gitreceive has abandoned.
+//! Builds (docs/adr/0030-unattended-builds.md). The controller queues them and keeps their state and output;
+//! gitreceive runs them. `input` checks requests, `pushes` adds the builds that bypass the queue, `claims` is
+//! gitreceive's side, and `recovery` settles the builds that gitreceive has abandoned.
 
 pub(crate) mod artifact;
 pub(crate) mod cache;
@@ -10,6 +10,7 @@ pub(crate) mod deploy_key;
 mod input;
 pub(crate) mod output;
 pub(crate) mod project_app;
+pub(crate) mod pushes;
 pub(crate) mod rebuild;
 pub(crate) mod recovery;
 pub(crate) mod setup;
@@ -23,7 +24,7 @@ use kit_http::{ApiError, Json};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::request::JsonBody;
@@ -82,7 +83,7 @@ pub(crate) async fn queue(change: &Change<'_>, app: &App, order: Order) -> Resul
         kind,
         source: &source,
         commit: commit.unwrap_or_default(),
-        input: &input,
+        input: Some(&input),
         requester: &order.requester,
     };
     store::builds::insert(change, &new, KEPT).await
@@ -158,7 +159,7 @@ pub(crate) async fn get(
     find(&controller.client().await?, &app, &id).await.map(Json)
 }
 
-/// `DELETE /apps/A/builds/B`. gitreceive stops the build's job when it finds its token revoked.
+/// `DELETE /apps/A/builds/B`. gitreceive stops the build's job when it finds its claim ended.
 pub(crate) async fn cancel(
     controller: Controller,
     caller: Caller,
@@ -167,8 +168,9 @@ pub(crate) async fn cancel(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     store::builds::lock(&change).await?;
-    // This waits for a request that is deploying with the build's token, and later ones fail. So the build is read again.
+    // This waits for a request that is deploying the build, and later ones fail. So the build is read again.
     let id = find(change.tx(), &app, &id).await?.id;
+    store::builds::unfinished(&change, &id).await?;
     store::builds::end_claim(&change, &id).await?;
     let build = find(change.tx(), &app, &id).await?;
     let refused = |reason: &str| -> Error {
@@ -178,17 +180,31 @@ pub(crate) async fn cancel(
         return Err(refused(&format!("it has finished with the state {}", build.state)));
     }
     if store::builds::deployment(change.tx(), &build).await?.is_some() {
-        return Err(refused("its deployment has started. Roll back when it has finished"));
+        return Err(refused(
+            "its deployment has started. To stop that, run `flynn deployment cancel`",
+        ));
     }
-    let mut reason = format!("canceled by {}", caller.name());
-    let is_project = store::apps::find(change.tx(), &app).await?.is_project_app();
-    if is_project && build.state == BuildState::Running {
-        reason.push_str(". A compose operation that has started continues: see `flynn compose ps`");
-    }
-    let build = store::builds::finish(&change, &build.id, BuildState::Canceled, &reason).await?;
+    let build = finish_canceled(&change, &build, format!("canceled by {}", caller.name())).await?;
     audit::note("build", build.number);
     change.commit().await?;
     Ok(Json(build))
+}
+
+async fn finish_canceled(change: &Change<'_>, build: &Build, mut reason: String) -> Result<Build> {
+    let app = optional(store::apps::find(change.tx(), build.app.as_str()).await)?;
+    if app.is_some_and(|app| app.is_project_app()) && build.state == BuildState::Running {
+        reason.push_str(". A compose operation that has started continues: see `flynn compose ps`");
+    }
+    store::builds::finish(change, &build.id, BuildState::Canceled, &reason).await
+}
+
+/// A build whose deployment was canceled has not failed, so it is no problem of its app.
+async fn finish_failed(change: &Change<'_>, build: &Build, error: &str) -> Result<()> {
+    let (state, error) = match store::builds::deployment_cancellation(change.tx(), build).await? {
+        Some(reason) => (BuildState::Canceled, reason),
+        None => (BuildState::Failed, error.to_owned()),
+    };
+    store::builds::finish(change, &build.id, state, &error).await.map(drop)
 }
 
 async fn find(db: &impl GenericClient, app: &str, id: &str) -> Result<Build> {

@@ -15,7 +15,7 @@ use crate::store::change::Change;
 /// How long a build may wait in the queue, and how long it may run.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(2 * 3600);
 const INTERVAL: Duration = Duration::from_secs(3);
-const MAX_ATTEMPTS: i32 = 2;
+pub(super) const MAX_ATTEMPTS: i32 = 2;
 const RETRYING: &str =
     "-----> The build was interrupted by a restart or outage of the platform: starting again\n";
 
@@ -44,7 +44,7 @@ async fn settle_overdue(controller: &Controller) -> Result<()> {
 }
 
 /// Ends the claim. A build runs again only if it has not created a release, so neither its release command nor its
-/// deployment can happen twice. A build whose deployment has begun gets that deployment's result.
+/// deployment can happen twice, and a push never does. A build whose deployment has begun gets that deployment's result.
 pub(super) async fn settle(change: &Change<'_>, unfinished: &Unfinished) -> Result<()> {
     let (build, id) = (&unfinished.build, unfinished.build.id.as_str());
     store::builds::end_claim(change, id).await?;
@@ -66,6 +66,9 @@ pub(super) async fn settle(change: &Change<'_>, unfinished: &Unfinished) -> Resu
         None if is_project && unfinished.attempts >= MAX_ATTEMPTS => {
             "a restart or outage of the platform interrupted the build: `flynn compose ps` shows what was deployed"
         }
+        None if unfinished.is_attached => {
+            "a restart or outage of the platform interrupted the push, and nothing was deployed: push again"
+        }
         None if build.release.is_some() || unfinished.attempts >= MAX_ATTEMPTS => {
             "a restart or outage of the platform interrupted the build, and nothing was deployed: start it again"
         }
@@ -77,5 +80,5 @@ pub(super) async fn settle(change: &Change<'_>, unfinished: &Unfinished) -> Resu
             return store::builds::requeue(change, id).await;
         }
     };
-    store::builds::finish(change, id, BuildState::Failed, failure).await.map(drop)
+    super::finish_failed(change, build, failure).await
 }

@@ -1,4 +1,4 @@
-//! Unattended builds, deploy keys, and git over SSH.
+//! Builds, deploy keys, and git over SSH.
 
 use controller_api as api;
 use controller_api::Role;
@@ -9,7 +9,7 @@ use crate::apps::releases::{from_build, redeploy};
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::identity::ssh_keys::{self, server};
 use crate::integrations::builds::{
-    self, claims, contexts, deploy_key, output, project_app, rebuild, setup,
+    self, claims, contexts, deploy_key, output, project_app, pushes, rebuild, setup,
 };
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
@@ -34,6 +34,11 @@ pub(super) fn rows() -> Vec<Row> {
         .uploads("application/x-tar")
         .limit(BodyLimit::ARCHIVE)
         .returns::<api::Build>(),
+        post("/apps/{app}/pushes", deployer, pushes::create, "Start the build of a push")
+            .note("For gitreceive, with its client's credential. For a system app, the response is null.")
+            .takes::<api::NewPush>()
+            .extension(Decoding::Lenient)
+            .returns::<Option<api::PushClaim>>(),
         post("/apps/{app}/setup", deployer, setup::create, "Configure, build and deploy")
             .note(
                 "The build starts when the databases exist. Adding them requires the role admin. Without a source, \
@@ -56,6 +61,7 @@ pub(super) fn rows() -> Vec<Row> {
             .note(
                 "It puts the build into the current release. A build that fails to start is kept.",
             )
+            .header::<String>(api::BUILD_HEADER, "For gitreceive: the ID of the push's build.")
             .takes::<api::NewBuildDeployment>()
             .limit(BodyLimit::LARGE)
             .returns::<api::BuildDeployment>(),

@@ -88,6 +88,8 @@ fn releases() -> Vec<Case> {
         case("POST /apps/$app/promote", TeamDeployer).body(r#"{"from": "siblingapp"}"#),
         case("GET /apps/$app/deployments", Viewer),
         case("GET /deployments/$deployment", Viewer),
+        // It has finished.
+        case("POST /apps/$app/deployments/$deployment/cancel", Deployer).body("{}").status(409),
         case("GET /artifacts", Viewer),
         case("POST /artifacts?app=$app", ClusterAdmin).body(artifact).for_builds(),
         case("GET /artifacts/$artifact", Viewer),
@@ -115,6 +117,7 @@ fn builds() -> Vec<Case> {
         case("POST /apps/$app/setup", Deployer)
             .body(r#"{"env": {"KEY": "SECRET-new"}, "build": {"image": "nginx"}}"#),
         case("POST /apps/$app/builds/archive", Deployer).body("not an archive").status(400),
+        case("POST /apps/$app/pushes", Deployer).body("{}"),
         case("GET /apps/$app/builds/$build", Viewer),
         case("GET /apps/$app/builds/$build/output", Viewer),
         case("DELETE /apps/$app/builds/$build", Deployer),

@@ -57,6 +57,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
         Safe("it deploys code, with the checks of any deployment"),
     ),
     ("POST", "/apps/{app}/redeploy", NO_BUILDS),
+    ("POST", "/apps/{app}/pushes", NO_BUILDS),
     ("POST", "/apps/{app}/rebuild", NO_BUILDS),
     ("POST", "/apps/{app}/setup", NO_BUILDS),
     ("DELETE", "/apps/{app}/builds/{id}", NO_BUILDS),

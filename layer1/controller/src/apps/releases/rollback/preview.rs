@@ -27,6 +27,7 @@ pub(crate) async fn get(
     let app = store::apps::find(&db, &app).await?;
     let target = store::releases::find_own(&db, &store::apps::id(&app)?, &reference).await?;
     let plan = Plan::new(&db, &app, target).await?;
+    let failure = store::releases::deployment_failure(&db, &plan.target).await?;
     let shows_values = caller.role_on(&app) >= Some(Role::Deployer);
     Ok(Json(RollbackPreview {
         current: plan.current.number,
@@ -34,8 +35,17 @@ pub(crate) async fn get(
         code: code(&plan.current, &plan.release),
         variables: variables(&plan, shows_values),
         settings: description::settings(&plan.current, &plan.release),
+        warning: failure.map(|reason| warning(&plan.target, &reason)),
         token: if shows_values { plan.token()? } else { String::new() },
     }))
+}
+
+fn warning(target: &Release, reason: &str) -> String {
+    let mut text = format!("{} was never deployed successfully", target.label());
+    if !reason.is_empty() {
+        text += &format!(" ({})", single_line(reason, description::MAX_LENGTH));
+    }
+    text + ". A rollback does not run the release command"
 }
 
 fn code(old: &Release, new: &Release) -> Option<CodeChange> {
