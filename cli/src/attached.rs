@@ -238,8 +238,9 @@ pub(crate) async fn unless_interrupted<T>(
     let mut signals = Signals::take()?;
     let result = tokio::select! {
         result = work => result,
+        // The signal thread may see the same signal later, and must not exit before the message is printed.
         signal = signals.0.next() => {
-            Err(Error::Ended { message: message.to_owned(), status: 128 + signal })
+            return Err(Error::Ended { message: message.to_owned(), status: 128 + signal });
         }
     };
     SIGNALS.store(EXIT_FAILED, Ordering::SeqCst);

@@ -4,21 +4,25 @@
 //! current one: if another deployment changes that first, the controller returns a conflict and the command starts again.
 
 pub(crate) mod build;
+pub(crate) mod cancel;
 pub(crate) mod failed;
 pub(crate) mod kept;
+pub(crate) mod progress;
 pub(crate) mod requested;
 
 use std::time::Duration;
 
 use controller_api::{
     DeployRefusal as _, Deployment, DeploymentEvent, DeploymentStatus, EventFilter, EventType,
-    ProcessCounts, Release, ReleaseChange, parse_release_number,
+    ProcessCounts, Release, ReleaseChange, Replacement, parse_release_number,
 };
 use kit_http::ClientError;
 use kit_ids::{DeploymentId, ReleaseId};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use self::progress::Screen;
+use crate::attached::unless_interrupted;
 use crate::connection::{Controller, Events, optional, optional_in_app};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -30,6 +34,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(1800);
 /// The maximum number of attempts after conflicts.
 const ATTEMPTS: u32 = 20;
+
+pub(crate) const NEWER_CHANGE: Option<Replacement> = Some(Replacement::Change);
+pub(crate) const ROLLBACK: Option<Replacement> = Some(Replacement::Rollback);
 
 /// The app's current release, if it has one.
 pub(crate) async fn current(controller: &Controller, app: &str) -> Result<Option<Release>> {
@@ -91,11 +98,11 @@ pub(crate) async fn request<F: Future<Output = Result<ReleaseChange, ClientError
     app: &str,
     context: &mut Context<'_>,
     send: impl Fn() -> F,
-) -> Result<ReleaseId> {
+) -> Result<ReleaseChange> {
     let change = send_when_idle(controller, app, context, send).await?;
     let finished = finish_change(controller, app, &change, context).await;
     context.warn(&change.warnings)?;
-    finished.map(|()| change.release)
+    finished.map(|()| change)
 }
 
 /// Sends a request that changes the app's release, and repeats it after each deployment that is in its way.
@@ -110,7 +117,7 @@ pub(crate) async fn send_when_idle<T, F: Future<Output = Result<T, ClientError>>
         let error = match send().await {
             Ok(change) => return Ok(change),
             Err(error) if error.is_deploy_in_progress() => {
-                wait_for_others(controller, app, &mut is_reported, context).await?;
+                wait_for_others(controller, app, NEWER_CHANGE, &mut is_reported, context).await?;
                 continue;
             }
             Err(error) => Error::from(error),
@@ -130,6 +137,10 @@ pub(crate) async fn finish_change(
     change: &ReleaseChange,
     context: &mut Context<'_>,
 ) -> Result<()> {
+    if change.unchanged {
+        context.stderr(format!("{}: No changes", change.label()))?;
+        return context.stderr(format!("hint: to restart the jobs, run `flynn -a {app} restart`"));
+    }
     let Some(next) = &change.deployment.next_deployment else {
         finish(controller, app, &change.deployment, context).await?;
         return context.stderr(format!("Released {}: {}", change.label(), change.description));
@@ -162,7 +173,7 @@ pub(crate) async fn change_json(
 ) -> Result<ReleaseId> {
     let mut is_reported = false;
     for _ in 0..ATTEMPTS {
-        wait_for_others(controller, app, &mut is_reported, context).await?;
+        wait_for_others(controller, app, NEWER_CHANGE, &mut is_reported, context).await?;
         let mut release: Lossless<Release> =
             optional_in_app(controller.app_release_as(app).await)?.unwrap_or_default();
         let base = release.value.id.clone();
@@ -207,7 +218,7 @@ pub(crate) async fn deploy(
     base: Option<&ReleaseId>,
     context: &mut Context<'_>,
 ) -> Result<Deployment> {
-    wait_for_others(controller, app, &mut false, context).await?;
+    wait_for_others(controller, app, ROLLBACK, &mut false, context).await?;
     match start(controller, app, release, base).await? {
         Some(deployment) => {
             finish(controller, app, &deployment, context).await.map(|()| deployment)
@@ -231,10 +242,12 @@ async fn start(
     }
 }
 
-/// Waits until no deployment is in progress. Prints a notice unless it `is_reported` already.
+/// Waits until no deployment is in progress, and cancels one that `replacement` may replace. Prints a notice unless
+/// it `is_reported` already.
 pub(crate) async fn wait_for_others(
     controller: &Controller,
     app: &str,
+    replacement: Option<Replacement>,
     is_reported: &mut bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
@@ -248,7 +261,25 @@ pub(crate) async fn wait_for_others(
         ))?;
     }
     let deadline = Instant::now() + WAIT_TIMEOUT;
-    Ok(controller.wait_for_running_deployment(app, deadline).await?)
+    let screen = Screen::new(context);
+    let wait = async {
+        let mut printed = Ok(());
+        let print =
+            |it: controller_api::Cancellation| printed = screen.stderr(it.replacement_notice());
+        controller.replace_running_deployment(app, replacement, deadline, print).await?;
+        printed
+    };
+    let message = interruption("this change was not deployed, and the other deployment", app);
+    unless_interrupted(&message, screen.show_during(controller, app, wait)).await
+}
+
+fn interruption(subject: &str, app: &str) -> String {
+    format!("{subject} continues\nhint: to stop it, run `flynn -a {app} deployment cancel`")
+}
+
+fn id_of(deployment: &Deployment) -> Result<&DeploymentId> {
+    let missing = || Error::msg("the controller returned a deployment without an id");
+    deployment.id.as_ref().ok_or_else(missing)
 }
 
 /// Waits for the deployment to finish. On failure, prints the failed job's last log lines.
@@ -271,51 +302,50 @@ async fn follow_to_end(
     deployment: &Deployment,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let Some(id) = &deployment.id else {
-        return Err(Error::msg("the controller returned a deployment without an id"));
+    let id = id_of(deployment)?;
+    let subject = if deployment.restart.is_some() { "the restart" } else { "the deployment" };
+    let (last, process_type) = {
+        let screen = Screen::new(context);
+        let work = screen.show_during(controller, app, follow(controller, app, id));
+        unless_interrupted(&interruption(subject, app), work).await?
     };
-    let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(id.as_str());
-    let events = Events::open(controller, &filter, true).await?;
-    let mut process_type = String::new();
-    let result = follow(controller, events, id, &mut process_type, context).await;
-    if result.is_err() && deployment.restart.is_some() && !process_type.is_empty() {
-        failed::show_newest(controller, app, &process_type, context).await?;
-    } else if result.is_err() {
-        let jobs = (deployment.new_release.as_ref(), process_type.as_str());
-        failed::show(controller, app, jobs, context).await?;
+    if let Some(sentence) = last.requests.and_then(|requests| requests.sentence()) {
+        context.stderr(sentence)?;
     }
-    result
+    if last.status == Some(DeploymentStatus::Complete) {
+        return context.warn(&last.warnings);
+    }
+    if !last.canceled {
+        if deployment.restart.is_some() && !process_type.is_empty() {
+            failed::show_newest(controller, app, &process_type, context).await?;
+        } else {
+            let jobs = (deployment.new_release.as_ref(), process_type.as_str());
+            failed::show(controller, app, jobs, context).await?;
+        }
+    }
+    Err(Error::verbatim(last.error))
 }
 
-/// Waits for the result in the events, and polls the deployment while there are none. `process_type` becomes the
-/// last one with a reported problem.
+/// Waits for the last event, and polls the deployment while there are none. Also returns the last process type with
+/// a reported problem.
 async fn follow(
     controller: &Controller,
-    mut events: Events,
+    app: &str,
     id: &DeploymentId,
-    process_type: &mut String,
-    context: &mut Context<'_>,
-) -> Result<()> {
+) -> Result<(DeploymentEvent, String)> {
+    let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(id.as_str());
+    let mut events = Events::open(controller, &filter, true).await?;
+    let mut process_type = String::new();
     loop {
-        let event = match events.next(Instant::now() + POLL_INTERVAL).await? {
+        let event: DeploymentEvent = match events.next(Instant::now() + POLL_INTERVAL).await? {
             Some(event) => event.data_as().unwrap_or_default(),
-            None => {
-                let Deployment { status, requests, warnings, .. } =
-                    controller.deployment(id).await?;
-                let error = "deployment failed".to_owned();
-                DeploymentEvent { status, error, requests, warnings, ..DeploymentEvent::default() }
-            }
+            None => controller.deployment(id).await?.into(),
         };
-        if let Some(sentence) = event.requests.and_then(|requests| requests.sentence()) {
-            context.stderr(sentence)?;
-        }
         if !event.job_type.is_empty() && !event.error.is_empty() {
-            *process_type = event.job_type;
+            process_type.clone_from(&event.job_type);
         }
-        match event.status {
-            Some(DeploymentStatus::Complete) => return context.warn(&event.warnings),
-            Some(DeploymentStatus::Failed) => return Err(Error::verbatim(event.error)),
-            Some(DeploymentStatus::Pending | DeploymentStatus::Running) | None => {}
+        if matches!(event.status, Some(DeploymentStatus::Complete | DeploymentStatus::Failed)) {
+            return Ok((event, process_type));
         }
     }
 }

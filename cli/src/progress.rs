@@ -28,9 +28,7 @@ pub struct Line {
 
 impl Progress {
     pub(crate) fn new(quiet: bool) -> Self {
-        // A dumb terminal cannot erase the line.
-        let is_dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        let is_shown = !quiet && !is_dumb && io::stderr().is_terminal();
+        let is_shown = !quiet && can_overwrite();
         Self(is_shown.then(|| Arc::new(Mutex::new(Line::default()))))
     }
 
@@ -98,8 +96,13 @@ impl Line {
     }
 }
 
-/// Ignores write errors, which must not fail the transfer.
-fn print(text: &str) {
+/// Whether standard error is a terminal that can erase a line.
+pub(crate) fn can_overwrite() -> bool {
+    std::env::var_os("TERM").is_none_or(|term| term != "dumb") && io::stderr().is_terminal()
+}
+
+/// Replaces the last line. Ignores write errors, which must not fail the command.
+pub(crate) fn print(text: &str) {
     let _ = write!(io::stderr(), "{ERASE}{text}");
 }
 

@@ -1,17 +1,22 @@
-//! `flynn deployment`: lists deployments and manages their settings.
+//! `flynn deployment`: lists and cancels deployments, and manages their settings.
 
-use controller_api::{App, AppUpdate, META_DEPLOY_BATCH_SIZE, META_STARTUP_PROBE, Strategy};
+use controller_api::{
+    App, AppUpdate, DeploymentStatus, META_DEPLOY_BATCH_SIZE, META_STARTUP_PROBE, Strategy,
+};
 
 use crate::arguments::options::WithJson;
 use crate::context::Context;
+use crate::deploy;
 use crate::error::{Error, Result};
 use crate::render::{self, age};
 
 pub(crate) type Args = WithJson<Action>;
 
-/// List deployments, or show and change deployment settings
+/// List or cancel deployments, or show and change deployment settings
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Action {
+    /// Stop the running deployment or restart, and return to the old release
+    Cancel,
     /// Show or set the order in which deployments and restarts replace jobs
     Strategy {
         /// all-at-once, one-by-one, in-batches or one-down-one-up; omit it to show the current one
@@ -42,6 +47,7 @@ pub(crate) enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let change = match args.action {
         None => return list(args.json, context).await,
+        Some(Action::Cancel) => return cancel(args.json, context).await,
         Some(Action::Strategy { name: None }) => {
             let strategy = app(context).await?.strategy.unwrap_or(Strategy::AllAtOnce);
             return if args.json { context.json(&strategy) } else { context.stdout(strategy) };
@@ -86,6 +92,17 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.json { context.json(&app) } else { Ok(()) }
 }
 
+async fn cancel(json: bool, context: &mut Context<'_>) -> Result<()> {
+    let (controller, app) = context.controller_and_app()?;
+    let Some(running) = controller.running_deployment(&app).await? else {
+        return Err(Error::msg(format!("{app} has no deployment in progress")).hint(
+            "to undo a complete one, run `flynn release rollback`; to stop a build, `flynn build cancel`",
+        ));
+    };
+    let (finished, text) = deploy::cancel::cancel(&controller, &app, &running, context).await?;
+    context.report(json, &finished, &text)
+}
+
 async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let deployments = controller.deployments(&app).await?;
@@ -95,12 +112,20 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let releases = controller.app_releases(&app).await?;
     let header =
         ["ID", "STATUS", "CREATED", "FINISHED", "RELEASE", "KIND", "REQUESTS", "5XX", "INCOMPLETE"];
-    let columns = header.map(|title| (title, title != "ID" || !context.is_terminal()));
+    let is_terminal = context.is_terminal();
+    let columns = header.map(|title| (title, title != "ID" || !is_terminal));
     let rows = deployments.into_iter().map(|deployment| {
         let release = releases.iter().find(|release| release.id == deployment.new_release);
         [
             deployment.id.map(|id| id.to_string()).unwrap_or_default(),
-            deployment.status.map(|status| status.to_string()).unwrap_or_default(),
+            match deployment.status {
+                Some(DeploymentStatus::Failed)
+                    if is_terminal && deployment.cancellation.is_some() =>
+                {
+                    "canceled".to_owned()
+                }
+                status => status.map(|status| status.to_string()).unwrap_or_default(),
+            },
             age(deployment.created_at),
             age(deployment.finished_at),
             release.map_or_else(|| "deleted".to_owned(), controller_api::Release::label),

@@ -223,13 +223,18 @@ async fn change(
 async fn send(change: &EnvChange, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let old = deploy::current(&controller, &app).await;
-    let id = deploy::request(&controller, &app, context, || controller.change_env(&app, change));
-    let id = id.await.map_err(|error| match error.invalid_field() {
+    let changed =
+        deploy::request(&controller, &app, context, || controller.change_env(&app, change));
+    let changed = changed.await.map_err(|error| match error.invalid_field() {
         // The original client defines this message.
         Some("process") => Error::verbatim(error.plain().to_string()),
         Some(_) => error,
         None => error.plain_if_invalid(),
     })?;
+    if changed.unchanged {
+        return Ok(());
+    }
+    let id = changed.release;
     // The change has succeeded, so an error in the advice must not fail the command.
     if let Ok(Some(old)) = old
         && let Ok(Some(warning)) = rebuild::warning(&controller, &app, &old, &id).await

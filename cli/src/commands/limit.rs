@@ -93,7 +93,7 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     // The original client writes this prefix with a capital letter.
     change.warnings.iter().try_for_each(|text| context.stderr(format!("Warning: {text}")))?;
     finished?;
-    if context.is_terminal() {
+    if context.is_terminal() || change.unchanged {
         return Ok(());
     }
     context.stdout(format!("Created release {}", change.release))

@@ -39,7 +39,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             .hint("both apps must be in the same cluster"));
     }
     let controller = context.connect(&cluster)?;
-    deploy::wait_for_others(&controller, &app, &mut false, context).await?;
+    deploy::wait_for_others(&controller, &app, deploy::NEWER_CHANGE, &mut false, context).await?;
     let promotion = Promotion { from, release: args.release.unwrap_or_default() };
     let events = optional_in_app(controller.promote(&app, &promotion).await);
     let mut events = events.map_err(Error::plain)?.ok_or_else(|| needs_update("promote"))?;

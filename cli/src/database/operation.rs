@@ -4,8 +4,10 @@ use controller_api::{Operation, OperationKind, OperationRequest, OperationStatus
 use kit_http::ErrorCode;
 use kit_ids::OperationId;
 
+use crate::attached::unless_interrupted;
 use crate::connection::Controller;
 use crate::context::Context;
+use crate::deploy::progress::Screen;
 use crate::deploy::{failed, kept};
 use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
@@ -58,17 +60,24 @@ pub(crate) async fn follow(
     operation: Operation,
     context: &mut Context<'_>,
 ) -> Result<Operation> {
-    let command = format!("flynn -a {app} resource operations {}", operation.id);
-    let mut printed = Ok(());
-    let followed = controller.follow_operation(operation, |message| {
-        if printed.is_ok() {
-            printed = context.stderr(&message.text);
-        }
-    });
-    let operation = followed.await.map_err(|error| {
-        Error::from(error).hint(format!("the operation continues; to follow it, run `{command}`"))
-    })?;
-    printed?;
+    let hint = format!("to follow it, run `flynn -a {app} resource operations {}`", operation.id);
+    let operation = {
+        let screen = Screen::new(context);
+        let work = async {
+            let mut printed = Ok(());
+            let followed = controller.follow_operation(operation, |message| {
+                if printed.is_ok() {
+                    printed = screen.stderr(&message.text);
+                }
+            });
+            let operation = followed.await.map_err(|error| {
+                Error::from(error).hint(format!("the operation continues; {hint}"))
+            })?;
+            printed.map(|()| operation)
+        };
+        let message = format!("the operation continues\nhint: {hint}");
+        unless_interrupted(&message, screen.show_during(controller, app, work)).await?
+    };
     if operation.status == OperationStatus::Failed && operation.release.is_some() {
         failed::show(controller, app, (operation.release.as_ref(), ""), context).await?;
     }

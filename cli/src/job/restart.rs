@@ -27,6 +27,8 @@ pub(crate) async fn replace(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
+    // A restart changes nothing, so it does not replace a deployment.
+    deploy::wait_for_others(&controller, &app, None, &mut false, context).await?;
     let request = || controller.restart(&app, target);
     let deployment = requested::send(&controller, &app, context, request).await?;
     let restart = deployment.restart.clone().unwrap_or_default();

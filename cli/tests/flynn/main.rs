@@ -11,6 +11,7 @@ mod architectures;
 mod audit;
 mod backups;
 mod build_cache;
+mod cancel;
 mod certificates;
 mod changes;
 mod clusters;

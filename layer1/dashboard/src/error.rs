@@ -8,7 +8,7 @@ use http::header::RETRY_AFTER;
 use http::{HeaderName, StatusCode};
 use kit_http::ClientError;
 
-pub(crate) type Result<T> = std::result::Result<T, Error>;
+pub(crate) type Result<T, E = Error> = std::result::Result<T, E>;
 
 #[derive(Clone, Debug)]
 pub enum Error {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use controller_api::{
     App, Artifact, BuildResult, Client, Denial, DeployRefusal as _, Deployment, DeploymentEvent,
-    DeploymentStatus, EventFilter, EventType, Job, JobState, NewBuildDeployment,
+    DeploymentStatus, EventFilter, EventType, Job, JobState, NewBuildDeployment, Replacement,
 };
 use kit_diagnostics::{CRASH_LINES, crash_excerpt, with_causes};
 use kit_http::{ClientError, Request};
@@ -55,7 +55,10 @@ pub(crate) async fn deploy(
             }
             Err(error) => return Err(error.into()),
         }
-        match controller.wait_for_running_deployment(id, deadline).await {
+        match controller
+            .replace_running_deployment(id, Some(Replacement::Change), deadline, drop)
+            .await
+        {
             Err(ClientError::Timeout { .. }) if Instant::now() + POLL_INTERVAL > deadline => {
                 return Err(DeployError::Others);
             }
@@ -104,6 +107,9 @@ async fn follow(
     }
     if known.status != Some(DeploymentStatus::Failed) {
         return Ok(());
+    }
+    if let Some(cancellation) = known.cancellation {
+        return Err(DeployError::Failed(format!("{}\nhint: {next_step}", cancellation.error())));
     }
     let mut reason = reason(controller, app, id).await;
     let hint = registry_api::port_hint(&reason);

@@ -19,7 +19,7 @@ pub(super) struct Args {
     /// Show the values of variables in the preview
     #[arg(long, conflicts_with = "yes")]
     reveal: bool,
-    /// Release number (v12) or ID; defaults to the one that served before the current one
+    /// Release number (v12) or ID; defaults to the one that served before the current one or the running deployment
     #[arg(value_parser = deploy::reference)]
     id: Option<String>,
 }
@@ -28,10 +28,16 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let Args { yes, dry_run, reveal, id } = args;
     let (controller, app) = context.controller_and_app()?;
     let current = controller.app_release(&app).await?;
+    let running = optional(controller.running_deployment(&app).await)?.flatten();
+    let running = running.filter(|it| it.old_release == current.id && it.new_release != current.id);
     let target = match id {
         Some(id) => deploy::find(&controller, &app, &id).await?,
+        None if running.is_some() => current.clone(),
         None => previous(&controller, &app, &current).await?,
     };
+    if let Some(running) = running.filter(|_| target.id == current.id) {
+        return cancel(&running, &current, (yes, dry_run), context).await;
+    }
     if target.id == current.id {
         return Err(Error::verbatim("Release id given is the current release."));
     }
@@ -46,13 +52,17 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         if reveal && preview.token.is_empty() {
             context.stderr(format!("warning: {}", crate::role::hidden_values(&app)))?;
         }
+        warn(Some(&preview), context)?;
         return context.print(&render(&preview, reveal));
     }
     // An older controller has no previews.
-    let preview = if yes { None } else { optional(controller.preview_rollback(&app, &to).await)? };
-    if let Some(preview) = &preview {
+    let preview = controller.preview_rollback(&app, &to).await;
+    let preview = if yes { preview.ok() } else { optional(preview)? };
+    if let Some(preview) = preview.as_ref().filter(|_| !yes) {
         render(preview, reveal).lines().try_for_each(|line| context.stderr(line))?;
     }
+    warn(preview.as_ref(), context)?;
+    let preview = preview.filter(|_| !yes);
     let mut question = format!("Are you sure you want to rollback to release {name:?}?");
     if context.is_terminal() {
         question = format!("Roll back to {name} ({})?", target.description);
@@ -80,6 +90,25 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     context.stderr(format!("Successfully rolled back to release {name}."))
 }
 
+/// Returns to the current release while a deployment is replacing it.
+async fn cancel(
+    running: &Deployment,
+    current: &Release,
+    (yes, dry_run): (bool, bool),
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let text = format!("cancel the running deployment and return to {}", current.label());
+    if dry_run {
+        return context.stdout(format!("A rollback would {text}."));
+    }
+    if !yes && !context.confirm(&format!("Are you sure you want to {text}?"))? {
+        return Ok(());
+    }
+    let (controller, app) = context.controller_and_app()?;
+    let (_, result) = deploy::cancel::cancel(&controller, &app, running, context).await?;
+    context.stderr(result)
+}
+
 async fn deploy_previewed(
     controller: &Controller,
     app: &str,
@@ -87,10 +116,15 @@ async fn deploy_previewed(
     preview: &RollbackPreview,
     context: &mut Context<'_>,
 ) -> Result<Deployment> {
-    deploy::wait_for_others(controller, app, &mut false, context).await?;
+    deploy::wait_for_others(controller, app, deploy::ROLLBACK, &mut false, context).await?;
     let deployment = controller.roll_back(app, release, &preview.token).await;
     let deployment = deployment.map_err(|error| Error::from(error).plain())?;
     deploy::finish(controller, app, &deployment, context).await.map(|()| deployment)
+}
+
+fn warn(preview: Option<&RollbackPreview>, context: &mut Context<'_>) -> Result<()> {
+    let warning = preview.and_then(|preview| preview.warning.as_ref());
+    warning.map_or(Ok(()), |warning| context.stderr(format!("warning: {warning}")))
 }
 
 fn render(preview: &RollbackPreview, reveal: bool) -> String {

@@ -81,6 +81,7 @@ fn adding(name: &Name, size: i64) -> VolumesChange {
 }
 
 /// Deploys a change of the volumes of the process type in `name`. Returns the release, and its name for messages.
+/// If nothing changes, the command exits successfully.
 pub(super) async fn change(
     controller: &Controller,
     app: &str,
@@ -89,8 +90,12 @@ pub(super) async fn change(
     context: &mut Context<'_>,
 ) -> Result<(ReleaseId, String)> {
     let send = || controller.change_volumes(app, &name.process_type, volumes);
-    let id = deploy::request(controller, app, context, send).await.map_err(Error::plain)?;
-    Ok((id.clone(), deploy::name(controller, &id, context).await))
+    let changed = deploy::request(controller, app, context, send).await.map_err(Error::plain)?;
+    if changed.unchanged {
+        return Err(Error::Status(0));
+    }
+    let name = deploy::name(controller, &changed.release, context).await;
+    Ok((changed.release, name))
 }
 
 pub(super) fn unknown(app: &str, name: impl std::fmt::Display) -> Error {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::Timestamp;
 use crate::app::Strategy;
 use crate::formation::{ProcessCounts, ProcessTags};
-use crate::job::JobState;
+use crate::job::{Job, JobState};
 use crate::wire::{absent, blank_as_none, lenient};
 
 /// The `reason` of the error for a deployment that is requested while another is in progress.
@@ -69,6 +69,98 @@ pub struct Deployment {
     /// Problems of the new release that did not fail the deployment.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub warnings: Vec<String>,
+    /// Whether its jobs have taken so long to come up that a newer change can replace it.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
+    pub stuck: bool,
+    /// Present if it was canceled or replaced. Its status becomes `failed` when it has been rolled back.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub cancellation: Option<Cancellation>,
+}
+
+impl Deployment {
+    /// How many of its new jobs are up, and how many it starts. `jobs` are the app's.
+    pub fn progress(&self, jobs: &[Job]) -> (usize, usize) {
+        let up = jobs.iter().filter(|job| job.state == Some(JobState::Up));
+        let (done, total) = match &self.restart {
+            Some(restart) => {
+                let old =
+                    up.filter(|job| job.uuid.as_ref().is_some_and(|id| restart.jobs.contains(id)));
+                (restart.jobs.len().saturating_sub(old.count()), restart.jobs.len())
+            }
+            None => {
+                let new = up.filter(|job| job.release == self.new_release);
+                let new = new.filter(|job| self.processes.contains_key(&job.process_type));
+                (new.count(), self.processes.values().map(|count| *count as usize).sum())
+            }
+        };
+        (done.min(total), total)
+    }
+}
+
+/// A request to cancel a deployment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct CancelDeployment {
+    /// What the client deploys next. With it, only a deployment whose jobs have not come up is canceled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<Replacement>,
+}
+
+crate::names::text_enum! {
+    /// What takes the place of a deployment whose jobs have not come up.
+    Replacement {
+        /// It replaces only a deployment that is `stuck`.
+        Change = "change",
+        Rollback = "rollback",
+    }
+}
+
+/// Who has canceled a deployment, and why.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Cancellation {
+    /// The user or token that requested it. With the cluster key, it is unverified and may be empty.
+    pub author: String,
+    /// Present if another deployment takes its place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replacement: Option<Replacement>,
+    /// The deployment's release and its description, such as `v8 (Set DEBUG)`. Empty for a restart.
+    pub change: String,
+}
+
+impl Cancellation {
+    /// The error with which the deployment fails, and which older clients print.
+    pub fn error(&self) -> String {
+        let Self { author, replacement, change } = self;
+        let subject = match change.as_str() {
+            "" => "the restart".to_owned(),
+            change => format!("the deployment of {change}"),
+        };
+        let named = |word| match author.as_str() {
+            "" => String::new(),
+            author => format!(" {word} {author}"),
+        };
+        let successor = match replacement {
+            None => return format!("{subject} was canceled{}", named("by")),
+            Some(Replacement::Change) => "a newer change",
+            Some(Replacement::Rollback) => "a rollback",
+        };
+        let result = if change.is_empty() { "" } else { ", and its change was not applied" };
+        format!(
+            "{subject} was replaced by {successor}{}: its jobs had not come up{result}",
+            named("from")
+        )
+    }
+
+    /// What the client that has replaced the deployment tells its user.
+    pub fn replacement_notice(&self) -> String {
+        match self.change.as_str() {
+            "" => "Canceled a restart whose jobs have not come up.".to_owned(),
+            change => format!(
+                "Canceled the deployment of {change}, whose jobs have not come up. Its change is not included."
+            ),
+        }
+    }
 }
 
 /// The HTTP requests that an app's routes received during a deployment.
@@ -132,6 +224,19 @@ pub struct DeploymentEvent {
     /// As in [`Deployment`]; only in the event of its completion (ours).
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub warnings: Vec<String>,
+    /// Whether the deployment was canceled or replaced (ours).
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "std::ops::Not::not")]
+    pub canceled: bool,
+}
+
+/// For a client that polls because it has missed events.
+impl From<Deployment> for DeploymentEvent {
+    fn from(deployment: Deployment) -> Self {
+        let Deployment { status, requests, warnings, cancellation, .. } = deployment;
+        let canceled = cancellation.is_some();
+        let error = cancellation.map_or_else(|| "deployment failed".to_owned(), |it| it.error());
+        Self { status, requests, warnings, error, canceled, ..Self::default() }
+    }
 }
 
 impl DeploymentEvent {

@@ -143,6 +143,9 @@ pub struct ReleaseChange {
     /// Effects that the caller may not have intended.
     #[serde(default)]
     pub warnings: Vec<String>,
+    /// Whether the request changed nothing. The release is then the current one, and the deployment has no ID.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unchanged: bool,
 }
 
 impl ReleaseChange {

@@ -7,6 +7,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod cancel;
 mod chain;
 mod observation;
 mod probe;
@@ -14,6 +15,7 @@ mod restart;
 mod strategy;
 mod volume_move;
 
+pub use cancel::{CancelReason, CancelRefusal, DeploymentPhase, Owner, check_cancel, is_stuck};
 pub use chain::{ChainPeer, ChainStep, chain_step};
 pub use observation::{
     Blocker, JobPhase, MissingJobs, ObservedJob, RequestPhase, StepFailure, StepObservation,

@@ -4,6 +4,8 @@
 //! During a deployment its row holds the app's desired counts: scale requests for the old or the new release
 //! change them there, and the worker follows (`formations::scaling`).
 
+pub(crate) mod cancel;
+
 use axum::extract::Path;
 use controller_api::{App, Deployment, DeploymentStatus, NewJob, ProcessCounts, Release};
 use kit_http::{ApiError, Json};

@@ -78,7 +78,7 @@ pub(crate) async fn failed_deployments(db: &impl Db) -> Result<Vec<FailedDeploym
     let query = "SELECT apps.id::text AS app_id, apps.name AS app, last.id::text AS id, finished_at, \
            coalesce(failure, '') AS failure, coalesce(releases.number, 0)::int8 AS number \
          FROM apps CROSS JOIN LATERAL (SELECT * FROM deployments WHERE app_id = apps.id \
-           AND finished_at IS NOT NULL ORDER BY created_at DESC LIMIT 1) AS last \
+           AND finished_at IS NOT NULL AND cancellation IS NULL ORDER BY created_at DESC LIMIT 1) AS last \
          JOIN releases ON releases.id = new_release_id \
          WHERE apps.deleted_at IS NULL AND status = 'failed'";
     let read = |row: &Row| {

@@ -138,7 +138,7 @@ pub(crate) async fn other_problems(
                AND state NOT IN ('canceled', 'superseded') ORDER BY number DESC LIMIT 1) \
              UNION ALL (SELECT 'deployment-failed', \
                'v' || (SELECT coalesce(number, 0) FROM releases WHERE id = new_release_id), coalesce(failure, ''), \
-               '', status = 'failed', created_at FROM deployments WHERE app_id = selected.app_id \
+               '', status = 'failed' AND cancellation IS NULL, created_at FROM deployments WHERE app_id = selected.app_id \
                AND EXISTS (SELECT 1 FROM release_artifacts WHERE release_id = new_release_id) \
                ORDER BY created_at DESC LIMIT 1) \
              ORDER BY at DESC LIMIT 1) AS last) \

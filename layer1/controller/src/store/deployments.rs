@@ -1,12 +1,15 @@
 //! Queries of deployments, and their events.
 
+use std::time::Duration;
+
 use controller_api::{
-    App, Deployment, DeploymentEvent, DeploymentStatus, EventType, JobState,
+    App, Cancellation, Deployment, DeploymentEvent, DeploymentStatus, EventType, JobState,
     META_DEPLOY_BATCH_SIZE, REASON_DEPLOY_IN_PROGRESS, Release, Strategy,
 };
 use kit_http::ApiError;
 use kit_ids::{AppId, DeploymentId, ReleaseId};
 use kit_pg::{Json as Jsonb, PgError, Row};
+use rollout::Owner;
 
 use super::change::{Change, Op};
 use super::desired::DesiredCounts;
@@ -17,7 +20,7 @@ const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, old_release_id::t
      new_release_id::text AS new_release_id, strategy, status, processes, tags, deploy_timeout, \
      deploy_batch_size, created_at, finished_at, failure, proven, from_nothing, restart, requests, rollback, \
      command_run_id::text AS command_run_id, next_deployment_id::text AS next_deployment_id, \
-     has_woken, responding, warnings";
+     has_woken, responding, warnings, is_stuck, cancellation, owner";
 
 pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Deployment>> {
     let query = format!(
@@ -35,12 +38,29 @@ pub(crate) struct Progress {
     pub(crate) has_woken: bool,
     /// The services whose old jobs responded to the startup probe; `None` until they have been probed.
     pub(crate) responding: Option<Vec<String>>,
+    owner: Owner,
 }
+
+impl Progress {
+    pub(crate) fn owner_in(&self, app: &App) -> Owner {
+        if app.is_system() { Owner::Platform } else { self.owner }
+    }
+}
+
+/// The stored names of the operations that start deployments.
+const OWNERS: [(Owner, &str); 3] = [
+    (Owner::Resource, "resource"),
+    (Owner::Credentials, "credentials"),
+    (Owner::Compose, "compose"),
+];
 
 pub(crate) async fn find(db: &impl Db, id: &DeploymentId) -> Result<(Deployment, Progress)> {
     let query = format!("SELECT {COLUMNS} FROM deployments WHERE id = $1::text::uuid");
     let row = optional_row(db, &query, &[&id.as_str()]).await?.ok_or(Error::NotFound)?;
+    let stored: Option<&str> = row.try_get("owner")?;
+    let owner = OWNERS.iter().find(|(_, name)| Some(*name) == stored);
     let progress = Progress {
+        owner: owner.map_or(Owner::Client, |(owner, _)| *owner),
         from_nothing: row.try_get("from_nothing")?,
         proven: row.try_get("proven")?,
         failure: row.try_get("failure")?,
@@ -182,7 +202,7 @@ pub(crate) async fn finish(
 ) -> Result<()> {
     let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
     let query = "UPDATE deployments SET status = $2, finished_at = clock_timestamp(), \
-         requests = $3 WHERE id = $1::text::uuid AND finished_at IS NULL";
+         requests = $3, is_stuck = false WHERE id = $1::text::uuid AND finished_at IS NULL";
     let requests = deployment.requests.map(Jsonb);
     execute(change.tx(), query, &[&id, &status.as_str(), &requests]).await?;
     if let Some(app) = &deployment.app {
@@ -222,6 +242,7 @@ pub(crate) fn announce(
         } else {
             Vec::new()
         },
+        canceled: deployment.cancellation.is_some(),
     };
     let id = rows::text_of(deployment.id.as_ref()).unwrap_or_default();
     change.announce(deployment.app.as_ref(), EventType::Deployment, id, op, &event)
@@ -247,6 +268,8 @@ fn from_row(row: &Row) -> Result<Deployment> {
         command_run: row.try_get("command_run_id")?,
         next_deployment: rows::maybe(row, "next_deployment_id")?,
         warnings: row.try_get("warnings")?,
+        stuck: row.try_get("is_stuck")?,
+        cancellation: rows::maybe_json(row, "cancellation")?,
     })
 }
 
@@ -306,10 +329,48 @@ pub(crate) async fn last_passed_probe(db: &impl Db, app: &AppId) -> Result<bool>
     Ok(found.unwrap_or(false))
 }
 
+/// The first failure stays.
 pub(crate) async fn set_failure(change: &Change<'_>, id: &DeploymentId, why: &str) -> Result<()> {
-    let query =
-        "UPDATE deployments SET failure = $2 WHERE id = $1::text::uuid AND finished_at IS NULL";
+    let query = "UPDATE deployments SET failure = coalesce(failure, $2), is_stuck = false \
+         WHERE id = $1::text::uuid AND finished_at IS NULL";
     execute(change.tx(), query, &[&id.as_str(), &why]).await
+}
+
+pub(crate) async fn set_cancellation(
+    change: &Change<'_>,
+    id: &DeploymentId,
+    cancellation: &Cancellation,
+) -> Result<()> {
+    let query = "UPDATE deployments SET cancellation = $2, failure = $3, is_stuck = false \
+         WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { id.as_str(), Jsonb(cancellation), cancellation.error() })
+        .await
+}
+
+pub(crate) async fn set_stuck(change: &Change<'_>, id: &DeploymentId, stuck: bool) -> Result<()> {
+    let query =
+        "UPDATE deployments SET is_stuck = $2 WHERE id = $1::text::uuid AND failure IS NULL";
+    execute(change.tx(), query, &[&id.as_str(), &stuck]).await
+}
+
+/// Marks a deployment as a step of an operation.
+pub(crate) async fn set_owner(
+    change: &Change<'_>,
+    deployment: &Deployment,
+    owner: Owner,
+) -> Result<()> {
+    let query = "UPDATE deployments SET owner = $2 WHERE id = $1::text::uuid";
+    let name = OWNERS.iter().find(|(known, _)| *known == owner).map(|(_, name)| *name);
+    execute(change.tx(), query, params! { rows::text_of(deployment.id.as_ref()), name }).await
+}
+
+/// How long the slowest of the app's last three deployments that started jobs took.
+pub(crate) async fn usual_duration(db: &impl Db, app: &AppId) -> Result<Option<Duration>> {
+    let query = "SELECT extract(epoch FROM max(finished_at - created_at))::float8 AS seconds FROM ( \
+           SELECT created_at, finished_at FROM deployments WHERE app_id = $1::text::uuid \
+           AND status = 'complete' AND proven <> '{}' ORDER BY created_at DESC LIMIT 3) AS recent";
+    let seconds: Option<f64> = single_row(db, query, &[&app.as_str()]).await?.try_get("seconds")?;
+    Ok(seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
 }
 
 /// Returns the deployment's app to the first worker that calls this, unless the deployment is so old that a worker

@@ -40,6 +40,8 @@ pub struct Config {
     pub min_uptime: Duration,
     /// How long to wait for a process that listens on the wrong address.
     pub program_error_timeout: Duration,
+    /// The least time for which a deployment waits for its jobs before a newer change can replace it.
+    pub stuck_after: Duration,
     /// How long a database move waits for its target's replicas.
     pub replica_timeout: Duration,
     /// How long an image in the blob store may be without a release.
@@ -69,6 +71,7 @@ impl Config {
             lease: LEASE,
             min_uptime,
             program_error_timeout: PROGRAM_ERROR_TIMEOUT,
+            stuck_after: Duration::from_secs(15),
             replica_timeout: REPLICA_TIMEOUT,
             unreleased: UNRELEASED,
             collection: COLLECTION,

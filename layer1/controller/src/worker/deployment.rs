@@ -7,6 +7,7 @@
 mod command;
 mod responses;
 mod restart;
+mod stuck;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -275,6 +276,7 @@ impl DeploymentView {
         };
         let seen =
             observation::step(client, &self.app, &self.new, &request, &mut memory.ages).await?;
+        self.update_stuck(worker, claim, client, &seen).await?;
         let requirements = StepRequirements {
             wanted: self.now.new.clone(),
             timeout: self.timeout(),
@@ -458,7 +460,9 @@ impl DeploymentView {
         if step != Step::Done {
             return self.apply(claim, client, step).await;
         }
-        if self.old_jobs_are_pending(client, memory).await? {
+        if self.old_jobs_are_pending(worker, client, memory).await?
+            || self.command_is_stopping(client, memory).await?
+        {
             return Ok(StepOutcome::Waiting);
         }
         if !self.ran_before() {
@@ -494,15 +498,29 @@ impl DeploymentView {
         Ok(draining != DrainingJobs::None && waited < self.timeout().max(stop_wait(&self.new)))
     }
 
-    /// Whether jobs of the old release were requested again and are not up yet.
+    /// Whether jobs of the old release were requested again and cannot serve yet.
     async fn old_jobs_are_pending(
         &self,
+        worker: &Worker,
         db: &impl GenericClient,
         memory: &mut Memory,
     ) -> Result<bool> {
         let Some(old) = &self.old else { return Ok(false) };
-        let request = store::scale_requests::last_step(db, old, self.id.as_str()).await?;
-        let pending = request.filter(|request| request.phase == RequestPhase::Pending);
-        Ok(pending.is_some_and(|request| memory.ages.of(request.id) < ROLLBACK_WAIT))
+        let Some(request) = store::scale_requests::last_step(db, old, self.id.as_str()).await?
+        else {
+            return Ok(false);
+        };
+        // The new jobs of a canceled deployment may work, and then serve until the old ones do.
+        let is_serving = self.deployment.cancellation.is_some()
+            && !observation::up(db, &self.app, &self.new).await?.is_empty();
+        let limit = match request.phase {
+            RequestPhase::Pending if is_serving => self.timeout().max(ROLLBACK_WAIT),
+            RequestPhase::Pending => ROLLBACK_WAIT,
+            RequestPhase::Complete if is_serving && !self.is_reachable_at_once(worker).await => {
+                worker.0.config.min_uptime
+            }
+            RequestPhase::Complete | RequestPhase::Cancelled => return Ok(false),
+        };
+        Ok(memory.ages.of(format!("rollback {} {:?}", request.id, request.phase)) < limit)
     }
 }

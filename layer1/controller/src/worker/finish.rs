@@ -80,9 +80,13 @@ pub(super) async fn abandon(claim: &Claim, client: &mut Client) -> Result<StepOu
     Ok(StepOutcome::Finished)
 }
 
-/// The desired counts; none when they have changed since the view was loaded, so that more steps are needed.
+/// The desired counts; none when they have changed or the deployment was canceled since the view was loaded, so that
+/// more steps are needed.
 async fn reached(change: &Change<'_>, view: &DeploymentView) -> Result<Option<DesiredCounts>> {
-    let (latest, _) = store::deployments::find(change.tx(), &view.id).await?;
+    let (latest, progress) = store::deployments::find(change.tx(), &view.id).await?;
+    if progress.failure != view.failure {
+        return Ok(None);
+    }
     let wanted = store::deployments::desired_counts(&latest);
     Ok((wanted == store::deployments::desired_counts(&view.deployment)).then_some(wanted))
 }

@@ -9,7 +9,7 @@ use controller_api::{
 use kit_artifact::STATIC_TYPES_META;
 use kit_ids::{AppId, DeploymentId};
 use kit_pg::GenericClient;
-use rollout::{Counts, DesiredState};
+use rollout::{Counts, DesiredState, Owner};
 
 use super::Worker;
 use crate::error::{Result, optional};
@@ -46,6 +46,7 @@ pub(super) struct DeploymentView {
     pub(super) responding: Option<Vec<String>>,
     /// Whether the app was asleep.
     pub(super) has_woken: bool,
+    pub(super) owner: Owner,
     is_system_app: bool,
     is_in_default_network: bool,
     pub(super) meter: super::requests::RequestMeter,
@@ -63,7 +64,8 @@ impl DeploymentView {
             return Ok(None);
         };
         let found = optional(store::apps::find(db, app.as_str()).await)?;
-        let Progress { from_nothing, proven, failure, has_woken, responding } = progress;
+        let owner = found.as_ref().map_or(Owner::Client, |app| progress.owner_in(app));
+        let Progress { from_nothing, proven, failure, has_woken, responding, .. } = progress;
         let is_replaced = |old: &&_| !from_nothing && *old != new;
         let old = match deployment.old_release.as_ref().filter(is_replaced) {
             Some(old) => Some(store::releases::find_any(db, old.as_str()).await?),
@@ -87,6 +89,7 @@ impl DeploymentView {
             probed_app: found.clone().filter(App::has_startup_probe),
             responding,
             has_woken,
+            owner,
             app_deleted: found.is_none(),
             is_system_app: found.as_ref().is_some_and(App::is_system),
             is_in_default_network: found

@@ -45,3 +45,29 @@ async fn deployers_clear_the_build_cache() {
         assert_eq!(page.notice.contains("no build cache"), may, "{page:?}");
     }
 }
+
+#[tokio::test]
+async fn a_deployer_cancels_a_deployment() {
+    let site = Site::start().await;
+    let cluster = &site.cluster;
+    cluster.app("shop").await;
+    cluster.scheduler.set_rule(|release: &Release| match release.number {
+        1 => JobBehaviour::Work,
+        _ => JobBehaviour::Hang,
+    });
+    let changed = cluster.patch("/apps/shop/env", r#"{"set": {"HANG": "1"}}"#).await.ok();
+    let id = changed["deployment"]["id"].as_str().unwrap();
+    let action = format!("/apps/shop/deployments/{id}/cancel");
+    let viewer = site.login("bob", "viewer", On::App("shop")).await;
+    assert!(!viewer.get("/apps/shop/deployments").await.body.contains(&action));
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    for path in ["/apps/shop", "/apps/shop/deployments", "/apps/shop/environment"] {
+        assert!(browser.get(path).await.body.contains(&action), "{path}");
+    }
+
+    assert!(browser.post(&action, &[]).await.notice.contains("is canceled"));
+    cluster.settle("shop").await;
+    let page = browser.get("/apps/shop/deployments").await.body;
+    assert!(page.contains("was canceled by ada") && !page.contains(&action), "{page}");
+    assert!(!cluster.env("shop").await.contains_key("HANG"));
+}

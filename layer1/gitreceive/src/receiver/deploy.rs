@@ -28,6 +28,8 @@ pub(super) struct Failure {
     pub(super) error: String,
     /// The process type whose job did not start, where that is known.
     pub(super) process_type: String,
+    /// Whether it was canceled or replaced, so that no job is to blame.
+    pub(super) is_canceled: bool,
 }
 
 /// Waits until the new jobs have replaced the old ones, and prints meanwhile what it waits for.
@@ -52,13 +54,7 @@ pub(super) async fn follow(
             Ok(Ok(event)) => event.data_as().unwrap_or_default(),
             Ok(Err(error)) => return Err(lost(&error)),
             Err(_) => match context.controller.deployment(&id).await {
-                Ok(deployment) => DeploymentEvent {
-                    status: deployment.status,
-                    requests: deployment.requests,
-                    warnings: deployment.warnings,
-                    error: "the deployment failed".to_owned(),
-                    ..DeploymentEvent::default()
-                },
+                Ok(deployment) => deployment.into(),
                 Err(error) if error.is_not_found() => return Err(lost(&error)),
                 Err(_) => DeploymentEvent::default(),
             },
@@ -77,7 +73,11 @@ pub(super) async fn follow(
             Some(DeploymentStatus::Failed) => {
                 let named = Some(event.job_type).filter(|name| !name.is_empty());
                 let process_type = named.unwrap_or(process_type);
-                return Ok(Err(Failure { error: event.error, process_type }));
+                return Ok(Err(Failure {
+                    error: event.error,
+                    process_type,
+                    is_canceled: event.canceled,
+                }));
             }
             Some(DeploymentStatus::Pending | DeploymentStatus::Running)
                 if !event.job_type.is_empty() && !event.error.is_empty() =>
@@ -86,6 +86,14 @@ pub(super) async fn follow(
                 process_type = event.job_type;
                 if printed.insert(line.clone()) {
                     terminal.print_line(&line).await;
+                }
+                // git prints nothing of ours after Ctrl-C.
+                let hint = format!(
+                    "       The deployment continues if you interrupt the push. To stop it: flynn -a {} deployment cancel",
+                    context.target.app.name
+                );
+                if terminal.is_interactive() && printed.insert(hint.clone()) {
+                    terminal.print_line(&hint).await;
                 }
             }
             Some(DeploymentStatus::Pending | DeploymentStatus::Running) | None => {}
@@ -100,7 +108,7 @@ pub(super) async fn explain(
     failure: Failure,
     terminal: &mut Terminal,
 ) -> (String, Option<Box<controller_api::Failure>>) {
-    let (Failure { error, process_type }, app) = (failure, context.target.id.as_str());
+    let (Failure { error, process_type, .. }, app) = (failure, context.target.id.as_str());
     let Some(job) = context.controller.failed_job(app, release, &process_type).await else {
         return (error, None);
     };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use controller_api::{
     BuildDeployment, BuildStep, DeployRefusal as _, Deployment, NewBuildDeployment, Release,
-    RouteSummary,
+    Replacement, RouteSummary,
 };
 use kit_ids::{ArtifactId, ReleaseId};
 use tokio::time::{Instant, timeout};
@@ -154,10 +154,16 @@ impl Steps<'_> {
         let (context, request) = (self.context, &mut self.request);
         request.step = Some(step);
         let made = loop {
-            match context.controller.deploy_build(context.target.id.as_str(), request).await {
+            let app = context.target.id.as_str();
+            let response = match &context.push_build {
+                Some(build) => context.controller.deploy_push(app, build, request).await,
+                None => context.controller.deploy_build(app, request).await,
+            };
+            match response {
                 Ok(made) => break made,
                 Err(error) if error.is_deploy_in_progress() && Instant::now() < self.deadline => {
-                    wait_for_others(context, self.deadline, terminal).await?;
+                    let replacement = (step != BuildStep::Keep).then_some(Replacement::Change);
+                    wait_for_others(context, replacement, self.deadline, terminal).await?;
                 }
                 Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
                     return Err(ReceiveError::OldController);
@@ -217,20 +223,29 @@ async fn print_kept_hint(
 
 async fn wait_for_others(
     context: &StageContext<'_>,
+    replacement: Option<Replacement>,
     deadline: Instant,
     terminal: &mut Terminal,
 ) -> Result<(), ReceiveError> {
     let app = context.target.id.as_str();
-    let mut waited = std::pin::pin!(context.controller.wait_for_running_deployment(app, deadline));
-    let outcome = match timeout(UNNOTICED, &mut waited).await {
-        Ok(outcome) => outcome,
-        Err(_) => {
-            terminal
-                .print_line("       Waiting for another deployment of the app to finish...")
-                .await;
-            waited.await
+    let mut replaced = None;
+    let outcome = {
+        let keep = |cancellation| replaced = Some(cancellation);
+        let waited =
+            context.controller.replace_running_deployment(app, replacement, deadline, keep);
+        let mut waited = std::pin::pin!(waited);
+        match timeout(UNNOTICED, &mut waited).await {
+            Ok(outcome) => outcome,
+            Err(_) => {
+                let line = "       Waiting for another deployment of the app to finish...";
+                terminal.print_line(line).await;
+                waited.await
+            }
         }
     };
+    if let Some(replaced) = replaced {
+        terminal.print_line(&format!("-----> {}", replaced.replacement_notice())).await;
+    }
     outcome.map_err(|error| ReceiveError::Deploy(outage::explain(&error)))
 }
 
@@ -252,6 +267,12 @@ async fn follow(
         terminal.print_line(&format!("-----> Waiting for initial {initial} to start...")).await;
     }
     if let Err(failure) = deploy::follow(context, deployment, terminal).await? {
+        if failure.is_canceled {
+            let app = &context.target.app.name;
+            let hint = format!("hint: the build is kept. To deploy it: flynn -a {app} redeploy");
+            terminal.print_line(&hint).await;
+            return Err(ReceiveError::Deploy(failure.error));
+        }
         let is_web = failure.process_type == WEB || counts.keys().eq([WEB]);
         let (reason, failure) = deploy::explain(context, &made.release, failure, terminal).await;
         if let Some(for_images) = registry_api::port_hint(&reason) {

@@ -13,7 +13,10 @@ use tokio::time::Instant;
 
 use super::{Client, path};
 use crate::wire::absent;
-use crate::{Deployment, ProcessCounts, RollbackPreview};
+use crate::{
+    CancelDeployment, Cancellation, Deployment, DeploymentEvent, EventFilter, EventType,
+    ProcessCounts, Replacement, RollbackPreview,
+};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -106,18 +109,69 @@ impl Client {
         app: &str,
         deadline: Instant,
     ) -> Result<(), ClientError> {
+        self.replace_running_deployment(app, None, deadline, drop).await
+    }
+
+    /// Like [`wait_for_running_deployment`](Self::wait_for_running_deployment), but cancels the deployment as soon as
+    /// `replacement` may take its place, and then calls `on_replaced`.
+    pub async fn replace_running_deployment(
+        &self,
+        app: &str,
+        replacement: Option<Replacement>,
+        deadline: Instant,
+        mut on_replaced: impl FnMut(Cancellation),
+    ) -> Result<(), ClientError> {
         let started = Instant::now();
-        let unfinished = |deployment: &Deployment| deployment.finished_at.is_none();
-        let running = self.deployments(app).await?.into_iter().find(unfinished);
+        let running = self.running_deployment(app).await?;
         let Some(id) = running.and_then(|deployment| deployment.id) else { return Ok(()) };
-        while unfinished(&self.deployment(&id).await?) {
+        // A rollback need not wait until the deployment is stuck.
+        let mut tried = (replacement == Some(Replacement::Change)).then_some(false);
+        loop {
+            let deployment = self.deployment(&id).await?;
+            if deployment.finished_at.is_some() {
+                return Ok(());
+            }
+            let is_new_state = tried.replace(deployment.stuck) != Some(deployment.stuck);
+            if is_new_state && replacement.is_some() && deployment.cancellation.is_none() {
+                match self.cancel_deployment(app, &id, replacement).await {
+                    Ok(canceled) => canceled.cancellation.into_iter().for_each(&mut on_replaced),
+                    // It cannot be replaced, or the controller is too old.
+                    Err(error) if error.is_conflict() || error.is_not_found() => {}
+                    Err(error) => return Err(error),
+                }
+            }
             if Instant::now() + POLL_INTERVAL > deadline {
                 let what = "the running deployment";
                 return Err(ClientError::Timeout { what, within: started.elapsed() });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
-        Ok(())
+    }
+
+    /// Starts to roll a deployment back. [`ClientError::is_conflict`] if it has finished or cannot be canceled.
+    pub async fn cancel_deployment(
+        &self,
+        app: &str,
+        id: &DeploymentId,
+        replacement: Option<Replacement>,
+    ) -> Result<Deployment, ClientError> {
+        let path = path(&["apps", app, "deployments", id.as_str(), "cancel"]);
+        self.http.post_json(&path, &CancelDeployment { replacement }).await
+    }
+
+    /// The app's unfinished deployment.
+    pub async fn running_deployment(&self, app: &str) -> Result<Option<Deployment>, ClientError> {
+        Ok(self.deployments(app).await?.into_iter().find(|it| it.finished_at.is_none()))
+    }
+
+    /// A deployment's latest event, which says what it waits for or why it has failed.
+    pub async fn last_deployment_event(
+        &self,
+        app: &str,
+        id: &DeploymentId,
+    ) -> Result<Option<DeploymentEvent>, ClientError> {
+        let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(id.as_str());
+        Ok(self.events(&filter, Some(1)).await?.first().and_then(|event| event.data_as().ok()))
     }
 
     /// An app's deployments, the newest first.

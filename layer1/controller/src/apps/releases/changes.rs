@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use axum::extract::Path;
 use controller_api::{
-    EnvChange, LimitsChange, ProcessEnvChange, Release, ReleaseChange, Variable, VolumeError,
-    VolumeName, VolumesChange, managed_variables, parse_volume_size, references,
+    Deployment, DeploymentStatus, EnvChange, LimitsChange, ProcessEnvChange, Release,
+    ReleaseChange, Timestamp, Variable, VolumeError, VolumeName, VolumesChange, managed_variables,
+    parse_volume_size, references,
 };
 use kit_http::Json;
 
@@ -306,9 +307,26 @@ pub(crate) async fn deploy(
     author: &Author,
     warnings: Vec<String>,
 ) -> Result<Json<ReleaseChange>> {
-    let Edited { release, deployment } = edit.deploy(&mut change, caller, author).await?;
+    let unchanged = edit.is_redundant();
+    let Edited { release, deployment } =
+        if unchanged { skip(edit) } else { edit.deploy(&mut change, caller, author).await? };
     change.commit().await?;
     let Release { id, number, description, .. } = release;
     let release = id.ok_or(Error::NotFound)?;
-    Ok(Json(ReleaseChange { release, number, description, deployment, warnings }))
+    Ok(Json(ReleaseChange { release, number, description, deployment, warnings, unchanged }))
+}
+
+/// The current release with a finished deployment, for which older clients do not wait.
+fn skip(Edit { app, base, .. }: Edit) -> Edited {
+    let release = Release { description: "No changes".to_owned(), ..base };
+    crate::identity::audit::note("description", &release.description);
+    let deployment = Deployment {
+        app: app.id,
+        old_release: release.id.clone(),
+        new_release: release.id.clone(),
+        status: Some(DeploymentStatus::Complete),
+        finished_at: Some(Timestamp(chrono::Utc::now())),
+        ..Deployment::default()
+    };
+    Edited { release, deployment }
 }

@@ -54,6 +54,12 @@ impl Edit {
         self.release != self.base
     }
 
+    /// Whether deploying it would change nothing. A kept build is tried again by any edit, and an edit is the only
+    /// way to replace the jobs of a system app.
+    pub(crate) fn is_redundant(&self) -> bool {
+        !self.is_changed() && self.base.id.is_some() && self.kept.is_none() && !self.app.is_system()
+    }
+
     /// Stores the release and starts its deployment, with the checks and quotas of `POST /releases` and
     /// `POST /apps/A/deploy`. It does not check the caller's role on the app.
     pub(crate) async fn deploy(

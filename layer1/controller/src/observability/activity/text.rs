@@ -66,6 +66,7 @@ fn of_deployment(event: &DeploymentEvent, activity: &Activity, release: &str) ->
             Some(format!("Deploying {}", described(activity, release)))
         }
         (DeploymentStatus::Pending, Some(target)) => Some(format!("Restarting {target}")),
+        (DeploymentStatus::Failed, _) if event.canceled => Some(format!("Rolled back: {error}")),
         (DeploymentStatus::Failed, None) => {
             Some(format!("Deployment of {release} failed: {error}"))
         }

@@ -92,6 +92,15 @@ pub(super) fn rows() -> Vec<Row> {
         .streams::<api::PromotionEvent>(),
         get("/apps/{app}/deployments", App(Viewer), deployments::list_of_app, "List deployments")
             .returns::<Vec<api::Deployment>>(),
+        post(
+            "/apps/{app}/deployments/{id}/cancel",
+            App(Deployer),
+            deployments::cancel::cancel,
+            "Cancel a deployment",
+        )
+        .note("The response does not wait for the rollback. It is 409 if the deployment has finished or cannot be canceled.")
+        .takes::<api::CancelDeployment>()
+        .returns::<api::Deployment>(),
         get("/deployments/{id}", Authenticated, deployments::get, "Get a deployment")
             .checks(Viewer, "the deployment's app")
             .returns::<api::Deployment>(),

@@ -333,6 +333,7 @@ async fn deploy(
     let deployment =
         deployments::start(change, caller, &member.app, release, counts.clone()).await?;
     if deployment.status != Some(DeploymentStatus::Complete) {
+        store::deployments::set_owner(change, &deployment, rollout::Owner::Compose).await?;
         let mut wanted = store::deployments::desired_counts(&deployment);
         wanted.processes.extend(counts);
         store::deployments::set_desired_counts(change, &deployment, &wanted, false).await?;

@@ -2,9 +2,9 @@
 //! replaced.
 
 use controller_api::{RunState, short_id};
-use kit_pg::Client;
+use kit_pg::{Client, GenericClient};
 
-use super::StepOutcome;
+use super::{Memory, StepOutcome, stop_wait};
 use crate::error::{Result, optional};
 use crate::store;
 use crate::store::queue::Claim;
@@ -34,5 +34,18 @@ impl DeploymentView {
             short_id(id)
         );
         self.record_failure(claim, client, &why).await.map(Some)
+    }
+
+    /// Whether the command of a canceled deployment still runs. The next deployment's must not run beside it.
+    pub(super) async fn command_is_stopping(
+        &self,
+        db: &impl GenericClient,
+        memory: &mut Memory,
+    ) -> Result<bool> {
+        let Some(id) = &self.deployment.command_run else { return Ok(false) };
+        let run = optional(store::runs::find(db, &self.app, id).await)?;
+        Ok(run.is_some_and(|(run, _)| !run.state.is_finished())
+            && memory.ages.of("stopping the command".to_owned())
+                < self.timeout().max(stop_wait(&self.new)))
     }
 }

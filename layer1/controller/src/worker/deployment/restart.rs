@@ -45,6 +45,7 @@ impl DeploymentView {
             return self.leave_batch(worker, claim, client, memory, (restart, batch)).await;
         }
         let (requirements, seen) = self.observe_batch(worker, client, memory, &batch).await?;
+        self.update_stuck(worker, claim, client, &seen).await?;
         match rollout::evaluate(&requirements, &seen) {
             StepStatus::InProgress => {
                 self.report_waiting(claim, client, memory, &seen).await?;

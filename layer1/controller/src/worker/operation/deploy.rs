@@ -109,6 +109,7 @@ impl Run<'_> {
             return self.complete(change).await;
         }
         let Edited { release, deployment } = edit.deploy(change, &caller, &self.author()).await?;
+        store::deployments::set_owner(change, &deployment, rollout::Owner::Resource).await?;
         let released = format!("Released {}: {}", release.label(), release.description);
         self.operation.progress.messages.insert(0, message(released, false, None));
         self.operation.report.release = release.id;

@@ -158,6 +158,8 @@ impl Run<'_> {
         } else {
             // The author's rights were checked before the provider's change.
             let edited = edit.deploy(change, &Caller::platform(), &self.author()).await?;
+            let owner = rollout::Owner::Credentials;
+            store::deployments::set_owner(change, &edited.deployment, owner).await?;
             if app == self.operation.report.app {
                 self.operation.report.release = edited.release.id;
                 self.operation.report.deployment.clone_from(&edited.deployment.id);

@@ -88,7 +88,6 @@ fn releases() -> Vec<Case> {
         case("POST /apps/$app/promote", TeamDeployer).body(r#"{"from": "siblingapp"}"#),
         case("GET /apps/$app/deployments", Viewer),
         case("GET /deployments/$deployment", Viewer),
-        // It has finished.
         case("POST /apps/$app/deployments/$deployment/cancel", Deployer).body("{}").status(409),
         case("GET /artifacts", Viewer),
         case("POST /artifacts?app=$app", ClusterAdmin).body(artifact).for_builds(),

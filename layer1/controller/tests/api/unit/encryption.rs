@@ -24,7 +24,7 @@ const NOT_SECRET: &str = "
     compose_revisions report
     data_keys master_key_id
     deploy_hooks digest requester
-    deployments processes tags restart restart_step requests rollback
+    deployments processes tags restart restart_step requests rollback cancellation
     dns_challenge_records value
     encryption data_key_id next_data_key_id
     forge_deliveries digest

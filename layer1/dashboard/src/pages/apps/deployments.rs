@@ -31,6 +31,7 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/deployments/promote", post(promote))
         .route("/apps/{app}/deployments/redeploy", post(redeploy))
         .route("/apps/{app}/deployments/rebuild", post(rebuild))
+        .route("/apps/{app}/deployments/{id}/cancel", post(cancel))
 }
 
 #[derive(Default, Deserialize)]
@@ -134,6 +135,17 @@ pub(super) async fn redeploy(Api(api): Api, Path(app): Path<String>) -> Result<D
     let id = started.new_release.as_ref().ok_or(Error::Internal)?;
     let label = api.app_release_by(&app, id.as_str()).await?.label();
     Ok(release::notice(&started, &label).go_to(app_path(&app, "/deployments")))
+}
+
+async fn cancel(Api(api): Api, Path((app, id)): Path<(String, String)>) -> Result<Done> {
+    let id = id.parse().map_err(|_| Error::NotFound)?;
+    match api.cancel_deployment(&app, &id, None).await {
+        Ok(_) => Ok(Done::notice("The deployment is canceled, and is being rolled back.")),
+        Err(error) => match error.api().filter(|_| error.is_conflict()) {
+            Some(refusal) => Err(Error::invalid(capitalized(&refusal.message))),
+            None => Err(error.into()),
+        },
+    }
 }
 
 async fn rebuild(Api(api): Api, Path(app): Path<String>) -> Result<Done> {

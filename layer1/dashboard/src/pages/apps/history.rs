@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::{
-    Build, BuildKind, BuildState, Client, Deployment, DeploymentEvent, DeploymentStatus,
-    EventFilter, EventType, Job, JobState, Release, Timestamp,
+    Build, BuildKind, BuildState, Client, Deployment, DeploymentStatus, Release, Timestamp,
 };
 use futures_util::future::join_all;
 
@@ -71,11 +70,12 @@ impl History {
         self.releases.get(&id?.to_string())
     }
 
-    /// The latest deployment, unless it has succeeded.
+    /// The latest deployment, unless it has succeeded or was canceled.
     pub(super) fn take_unapplied(&mut self) -> Option<Entry> {
         let at = self.entries.iter().position(|entry| entry.deployment.is_some())?;
         let deployment = self.entries[at].deployment.as_ref()?;
-        let is_unapplied = deployment.status != Some(DeploymentStatus::Complete);
+        let is_unapplied = deployment.status != Some(DeploymentStatus::Complete)
+            && deployment.cancellation.is_none();
         (is_unapplied && deployment.restart.is_none()).then(|| self.entries.remove(at))
     }
 
@@ -113,18 +113,29 @@ impl History {
             }
         };
         let started = build.as_ref().map(|build| build.created_at).or(deployment.created_at);
-        let mut facts = build.as_ref().map_or_else(|| by(author), people);
+        // The release of a push names who pushed, whereas a commit can name anybody.
+        let unattended = build.as_ref().filter(|build| !build.is_of_push() || author.is_empty());
+        let mut facts = unattended.map_or_else(|| by(author), people);
+        if let Some(new) = new.filter(|_| rollback_to.is_some() && is_new_code) {
+            commit = meta("git.commit");
+            facts.splice(..0, new.commit_subject().map(ui::plain));
+        }
         facts.extend(duration(started, deployment.finished_at));
         facts.extend(deployment.requests.and_then(|requests| requests.sentence()));
         facts.extend(deployment.warnings.iter().map(|text| format!("Warning: {text}")));
+        let is_canceled = deployment.cancellation.is_some();
         Entry {
             id: deployment.id.as_ref().map(ToString::to_string).unwrap_or_default(),
             label: new.map(Release::label).unwrap_or_default(),
             title: ui::plain(title),
             badge: match (deployment.status, deployment.restart.is_some()) {
+                (Some(DeploymentStatus::Failed), _) if is_canceled => {
+                    Tone::Neutral.badge("Canceled")
+                }
                 (Some(DeploymentStatus::Failed), _) => Tone::Danger.badge("Failed"),
                 (Some(DeploymentStatus::Complete), true) => Tone::Neutral.badge("Restarted"),
                 (Some(DeploymentStatus::Complete), false) => Tone::Neutral.badge("Replaced"),
+                _ if is_canceled => Tone::Busy.badge("Canceling"),
                 (_, true) => Tone::Busy.badge("Restarting"),
                 (_, false) => Tone::Busy.badge("Deploying"),
             },
@@ -173,6 +184,8 @@ impl History {
                     entry.badge = Tone::Neutral.badge("Restored");
                 }
                 Some(DeploymentStatus::Complete) => entry.is_deployable = has_code,
+                // Only a redeployment runs the release command again.
+                Some(DeploymentStatus::Failed) if has_failed_command(entry.build.as_ref()) => {}
                 // An older release would undo the changes that were made since.
                 Some(DeploymentStatus::Failed) if deployment.old_release == page.app.release => {
                     entry.is_deployable = has_code && !is_current && seen.insert(id.to_string());
@@ -219,6 +232,14 @@ impl Entry {
 
     pub(super) fn is_failed(&self) -> bool {
         self.badge.tone == Tone::Danger
+            || self
+                .deployment
+                .as_ref()
+                .is_some_and(|it| it.status == Some(DeploymentStatus::Failed))
+    }
+
+    pub(super) fn is_cancelable(&self) -> bool {
+        self.is_busy() && self.deployment.as_ref().is_some_and(|it| it.cancellation.is_none())
     }
 
     /// The page with its output, below the app's path.
@@ -230,12 +251,12 @@ impl Entry {
 
     async fn add_detail(&mut self, api: &Client, app: &str) -> Option<()> {
         let deployment = self.deployment.as_ref().filter(|_| self.is_busy() || self.is_failed())?;
-        let filter = EventFilter::of_app(app).types(&[EventType::Deployment]).object(&self.id);
-        let jobs = async { if self.is_busy() { api.jobs(app).await.ok() } else { None } };
-        let (events, jobs) = tokio::join!(api.events(&filter, Some(1)), jobs);
-        self.progress =
-            jobs.map(|jobs| progress(deployment, &jobs)).filter(|(_, total)| *total > 0);
-        self.detail = capitalized(&events.ok()?.first()?.data_as::<DeploymentEvent>().ok()?.error);
+        let id = deployment.id.as_ref()?;
+        let is_starting = self.is_cancelable();
+        let jobs = async { if is_starting { api.jobs(app).await.ok() } else { None } };
+        let (event, jobs) = tokio::join!(api.last_deployment_event(app, id), jobs);
+        self.progress = jobs.map(|jobs| deployment.progress(&jobs)).filter(|(_, total)| *total > 0);
+        self.detail = capitalized(&event.ok()??.error);
         Some(())
     }
 }
@@ -249,23 +270,6 @@ pub(super) async fn add_details(page: &AppPage, entries: &mut [Entry]) {
     join_all(requests).await;
 }
 
-fn progress(deployment: &Deployment, jobs: &[Job]) -> (usize, usize) {
-    let up = jobs.iter().filter(|job| job.state == Some(JobState::Up));
-    let (done, total) = match &deployment.restart {
-        Some(restart) => {
-            let old =
-                up.filter(|job| job.uuid.as_ref().is_some_and(|id| restart.jobs.contains(id)));
-            (restart.jobs.len().saturating_sub(old.count()), restart.jobs.len())
-        }
-        None => {
-            let new = up.filter(|job| job.release == deployment.new_release);
-            let new = new.filter(|job| deployment.processes.contains_key(&job.process_type));
-            (new.count(), deployment.processes.values().map(|count| *count as usize).sum())
-        }
-    };
-    (done.min(total), total)
-}
-
 pub(super) fn build_badge(state: BuildState) -> Badge {
     match state {
         BuildState::Queued => Tone::Busy.badge("Queued"),
@@ -275,6 +279,10 @@ pub(super) fn build_badge(state: BuildState) -> Badge {
         BuildState::Canceled => Tone::Neutral.badge("Canceled"),
         BuildState::Superseded => Tone::Neutral.badge("Superseded"),
     }
+}
+
+fn has_failed_command(build: Option<&Build>) -> bool {
+    build.and_then(|build| build.failure.as_ref()).is_some_and(|it| it.process_type == "release")
 }
 
 fn build_title(build: &Build) -> String {

@@ -4,8 +4,8 @@ use askama::Template;
 use axum::Router;
 use axum::extract::{Path, Query};
 use controller_api::{
-    Client, Deployment, DeploymentStatus, ProcessCounts, Release, RollbackPreview, VariableChange,
-    VariableEffect, managed_variables,
+    Client, Deployment, DeploymentStatus, ProcessCounts, Release, Replacement, RollbackPreview,
+    VariableChange, VariableEffect, managed_variables,
 };
 use kit_http::routing::{get, post};
 use serde::Deserialize;
@@ -101,8 +101,14 @@ async fn roll_back(
     fields: Fields,
 ) -> Result<Done> {
     let target = api.app_release_by(&app, &reference).await?;
-    match api.roll_back(&app, &reference, fields.text("preview")).await {
-        Ok(deployment) => started(&api, &app, &target, &deployment).await,
+    let send = || api.roll_back(&app, &reference, fields.text("preview"));
+    let (replaced, response) = release::replacing(&api, &app, Replacement::Rollback, send).await?;
+    match response {
+        Ok(deployment) => {
+            let mut done = started(&api, &app, &target, &deployment).await?;
+            done.notice.insert_str(0, &replaced);
+            Ok(done)
+        }
         Err(error) if error.is_conflict() => Err(Error::invalid(
             "Nothing was deployed, because the app has changed since you opened this page. Review the new differences above.",
         )),

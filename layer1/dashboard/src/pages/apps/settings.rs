@@ -279,9 +279,7 @@ async fn set_limits(Api(api): Api, Path((app, name)): ProcessPath, fields: Field
         return Ok(changed(None));
     }
     let limits = LimitsChange::from_resources(&resources);
-    Ok(release::changed(
-        &api.change_limits(&app.name, &name, &limits).await.map_err(release::refusal)?,
-    ))
+    release::change(&api, &app.name, || api.change_limits(&app.name, &name, &limits)).await
 }
 
 fn changed(deployment: Option<&Deployment>) -> Done {

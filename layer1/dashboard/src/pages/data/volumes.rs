@@ -176,6 +176,9 @@ async fn deploy(
                 | Error::Internal) => error,
             })?,
         };
+        if changed.unchanged {
+            return Ok(());
+        }
         api.wait_for_running_deployment(app, deadline).await?;
         let id = changed.deployment.id.as_ref().ok_or(Error::Internal)?;
         if api.deployment(id).await?.status == Some(DeploymentStatus::Failed) {

@@ -24,8 +24,8 @@ fn name(fields: &Fields) -> Result<String> {
 }
 
 async fn deploy(page: &AppPage, change: &EnvChange) -> Result<Done> {
-    let changed = page.api.change_env(&page.app.name, change).await;
-    Ok(release::changed(&changed.map_err(release::refusal)?))
+    let (api, app) = (&page.api, &page.app.name);
+    release::change(api, app, || api.change_env(app, change)).await
 }
 
 async fn set_write_only(page: AppPage, fields: Fields) -> Result<Done> {

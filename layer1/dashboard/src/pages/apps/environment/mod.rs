@@ -415,5 +415,5 @@ async fn deploy(page: AppPage, fields: Fields) -> Result<Done> {
     }
     // The check for conflicts holds only while this release is current.
     let change = EnvChange { base: Some(id(&current)), ..change };
-    Ok(release::changed(&api.change_env(&app.name, &change).await.map_err(release::refusal)?))
+    release::change(api, &app.name, || api.change_env(&app.name, &change)).await
 }
