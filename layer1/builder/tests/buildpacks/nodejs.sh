@@ -196,6 +196,17 @@ test_a_complete_server_needs_no_node_modules() {
   contains "$(web 10-nodejs; ls)" node_modules
 }
 
+test_a_standalone_server_keeps_the_installed_files_that_it_has_copied() {
+  local traced=.next/standalone/node_modules inode
+  build next '' .next/standalone/server.js {"$traced",node_modules}/a/{same,edited} $traced/new/file node_modules/{a/unused,b/file,link/file}
+  put $traced/a/edited '[]'
+  ln -s a $traced/link
+  inode=$(stat -c %i node_modules/a/same)
+  cp -a $traced "$TMPDIR/want"
+  same "$(web 10-nodejs; diff -r --no-dereference node_modules "$TMPDIR/want")" 'node next-server.js'
+  same "$(stat -c %i node_modules/a/same)" "$inode"
+}
+
 test_servers_are_prepared_for_the_router() {
   local load='. "$here/lib/servers.sh"'
   build next '' .next/standalone/server.js .next/standalone/public/traced .next/static/a.js public/{traced,logo.svg}

@@ -82,8 +82,7 @@ remove_unused_modules() {
   done < <(find "$output" -type l -print0)
   if [ "$output" = .next/standalone ]; then
     [ "$(next_standalone)" = "$output" ] || return 0
-    discard node_modules
-    mv "$output/node_modules" .
+    /usr/bin/python3 -I "$here/lib/replace_tree.py" "$output/node_modules" node_modules
     rm -rf "$output"
   else
     discard node_modules
