@@ -69,7 +69,7 @@ pub(crate) struct Difference {
     pub removed: Vec<PathBuf>,
     /// The files that were changed or replaced.
     pub changed: Vec<PathBuf>,
-    /// Their earlier size.
+    /// The size that those files had before.
     pub changed_bytes: u64,
 }
 

@@ -62,6 +62,7 @@ impl Requests {
                         response = "restored\n";
                     }
                 }
+                ["forbid"] => dependencies.forbid_reuse(),
                 ["save", name] => dependencies.save(build, name).await?,
                 _ => return Err(failed()(io::Error::other(format!("invalid request {line:?}")))),
             }

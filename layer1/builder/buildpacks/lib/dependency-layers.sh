@@ -34,6 +34,9 @@ install_layer() {
   request save "$1" >/dev/null
 }
 
+# For a COMMAND that finds out that its result must not be reused.
+forbid_reuse() { request forbid >/dev/null; }
+
 # Usage: layer_key TEXT FILE…. Hashes a text, and the names, modes and contents of those files that exist.
 layer_key() {
   local file files=()

@@ -149,6 +149,12 @@ impl Dependencies {
         found.cloned()
     }
 
+    pub(crate) fn forbid_reuse(&mut self) {
+        if let Some(running) = &mut self.running {
+            running.key = None;
+        }
+    }
+
     /// Records what the running install has added, and packs it if it can be reused.
     pub(crate) async fn save(&mut self, build: &Build<'_>, name: &str) -> Result<(), BuildError> {
         let Some(running) = self.running.take_if(|running| running.name == name) else {

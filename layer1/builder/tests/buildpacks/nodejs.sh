@@ -311,23 +311,23 @@ berry|"scripts": {"prepare": "husky"}|||key
 npm||client/package.json|{"scripts": {"prepare": "a"}, "dependencies": {"a": "file:.."}}|key
 pnpm||pnpm-lock.yaml|  excludeLinksFromLockfile: false|key
 berry|"resolutions": {"a": "patch:a@npm%3A1#./fixes/a.patch"}|||key
-npm|"scripts": {"preinstall": "./setup"}|||afresh package.json has the script preinstall
-npm|"scripts": {"postinstall": "cd client && npm ci"}|||afresh package.json has the script postinstall
-npm|"scripts": {"prepare": "husky"}|.npmrc|ignore-scripts=true|afresh package.json has the script prepare
-berry|"scripts": {"postinstall": "nuxt prepare"}|||afresh package.json has the script postinstall
-npm||binding.gyp||afresh package.json has the script install
-npm|"workspaces": ["a"]|a/package.json|{"scripts": {"prepare": "tsc"}}|afresh a/package.json has the script prepare
-yarn|"dependencies": {"a": "file:libs/a"}|||afresh libs/a is a local package
-npm|"dependencies": {"a": "./libs/a"}|||afresh ./libs/a is a local package
-pnpm||pnpm-lock.yaml|  version: file:libs/a(b@1)|afresh libs/a is a local package
-pnpm||.pnpmfile.cjs||afresh the project has .pnpmfile.cjs
-pnpm||pnpm-workspace.yaml|injectWorkspacePackages: true|afresh the project sets injectWorkspacePackages
-berry||.yarnrc.yml|  - path: .yarn/plugins/own.cjs|afresh the project sets plugins/own.cjs
-npm||node_modules/a/index.js||afresh the project has node_modules
+npm|"scripts": {"preinstall": "./setup"}|||reinstall package.json has the script preinstall
+npm|"scripts": {"postinstall": "cd client && npm ci"}|||reinstall package.json has the script postinstall
+npm|"scripts": {"prepare": "husky"}|.npmrc|ignore-scripts=true|reinstall package.json has the script prepare
+berry|"scripts": {"postinstall": "nuxt prepare"}|||reinstall package.json has the script postinstall
+npm||binding.gyp||reinstall package.json has the script install
+npm|"workspaces": ["a"]|a/package.json|{"scripts": {"prepare": "tsc"}}|reinstall a/package.json has the script prepare
+yarn|"dependencies": {"a": "file:libs/a"}|||reinstall libs/a is a local package
+npm|"dependencies": {"a": "./libs/a"}|||reinstall ./libs/a is a local package
+pnpm||pnpm-lock.yaml|  version: file:libs/a(b@1)|reinstall libs/a is a local package
+pnpm||.pnpmfile.cjs||reinstall the project has .pnpmfile.cjs
+pnpm||pnpm-workspace.yaml|injectWorkspacePackages: true|reinstall the project sets injectWorkspacePackages
+berry||.yarnrc.yml|  - path: .yarn/plugins/own.cjs|reinstall the project sets plugins/own.cjs
+npm||node_modules/a/index.js||reinstall the project has node_modules
 CASES
-  same "$(NODE_MODULES_CACHE=false key npm)" 'Installing afresh, because NODE_MODULES_CACHE is false'
+  same "$(NODE_MODULES_CACHE=false key npm)" 'Installing all dependencies, because NODE_MODULES_CACHE is false'
   put package.json '{"scripts": {"heroku-prebuild": "a"}}'
-  same "$(key npm)" 'Installing afresh, because package.json has the script heroku-prebuild'
+  same "$(key npm)" 'Installing all dependencies, because package.json has the script heroku-prebuild'
 }
 
 test_unpinned_versions_are_installed_daily() {

@@ -9,7 +9,7 @@ use std::process::Command;
 use builder::Config;
 use serde_json::Value;
 
-use super::fixture::{APP, BuildRun, DETECT_ALL, ENV_DIR, Fixture, tar};
+use super::fixture::{APP, DETECT_ALL, ENV_DIR, Fixture, tar};
 
 const REUSED: &str = "Reusing the dependencies of the previous build";
 const INSTALL: &str = "echo installing
@@ -27,13 +27,6 @@ impl Fixture {
             config.mounted_layers.push(layer["id"].as_str().unwrap().to_owned());
         }
         config
-    }
-
-    /// Builds on top of the newest slug, if there is one.
-    pub(crate) async fn push(&mut self, files: &[(&str, &str)]) -> BuildRun {
-        let newest = self.fakes.artifacts.lock().unwrap().last().cloned();
-        let config = self.config_after(&newest.unwrap_or_default());
-        self.build_with(config, tar(files)).await
     }
 
     /// What a job of the newest slug has in `/app`: the mode, and the content or link target of each entry.
@@ -85,7 +78,7 @@ async fn fixture() -> Fixture {
     let fixture = Fixture::new().await;
     let library = include_str!("../../buildpacks/lib/dependency-layers.sh");
     let compile = format!(
-        "set -euo pipefail\n{library}\ntop=$1; cd \"$top\"; export downloads
+        "set -euo pipefail\n{library}\ntop=$1; cd \"$top\"; export downloads; export -f request forbid_reuse
         install_layer test \"$([ ! -f lock ] || layer_key '' lock)\" bash -e install.sh
         [ ! -f build.sh ] || bash -e build.sh
         cp -a \"$1\" \"$TMPDIR/built\""
@@ -177,9 +170,11 @@ async fn a_change_of_the_environment_installs_again() {
 #[tokio::test]
 async fn some_installs_are_never_reused() {
     let edits = format!("{INSTALL}; echo patched >>code");
+    let forbids = format!("{INSTALL}; forbid_reuse");
     let without_key = INSTALL.replace("cp lock", "cp code");
     for files in [
         vec![("lock", "1"), ("code", "1"), ("install.sh", &edits)],
+        vec![("lock", "1"), ("install.sh", &forbids)],
         vec![("code", "1"), ("install.sh", &without_key)],
     ] {
         let mut fixture = fixture().await;

@@ -58,7 +58,7 @@ fn artifact(layers: &Value) -> Value {
         "layer_url_template": "file:///etc/{id}",
         "meta": {
             "kept": "1", "flynn.system-image": "true",
-            "slugbuilder.tools": "x", "slugbuilder.runtimes_verified": "true",
+            "slugbuilder.tools": "x", "slugbuilder.dependencies": "x", "slugbuilder.runtimes_verified": "true",
         },
         "manifest": {"rootfs": [{"layers": layers}]},
     })

@@ -237,6 +237,36 @@ async fn whenever_a_worker_dies_another_one_goes_on() {
 }
 
 #[tokio::test]
+async fn the_layer_of_an_install_is_deleted_with_the_last_slug_that_lists_it() {
+    let platform = TestPlatform::start("{}", 0).await;
+    let server = &platform.server;
+    let mut releases = Vec::new();
+    for app_layer in ["bb22", "cc33"] {
+        let slug = serde_json::json!({
+            "type": "flynn", "uri": format!("http://blobs.test/{app_layer}.json"),
+            "manifest": {"rootfs": [{"layers": [{"id": app_layer}]}]},
+            "meta": {"blobstore": "true", "slugbuilder.dependencies": r#"[{"id":"dd44"}]"#},
+            "layer_url_template": "http://blobs.test/{id}",
+        });
+        let slug = server.post("/artifacts", &slug.to_string()).await.field("id");
+        let app = server.get("/apps/demo").await.field("id");
+        let release = serde_json::json!({"app_id": app, "artifacts": [slug]});
+        releases.push(server.post("/releases", &release.to_string()).await.field("id"));
+    }
+    let mut events = platform.events().await;
+    for (release, want) in
+        releases.iter().zip([&["bb22.json", "bb22"][..], &["cc33.json", "cc33", "dd44"]])
+    {
+        assert_eq!(server.delete(&format!("/apps/demo/releases/{release}")).await.status, 200);
+        let event = tokio::time::timeout(DEADLINE, events.next_event()).await.unwrap();
+        let want = Vec::from_iter(want.iter().map(|name| format!("http://blobs.test/{name}")));
+        let deleted = &event.unwrap().unwrap().data["release_deletion"]["deleted_files"];
+        assert_eq!(*deleted, serde_json::json!(want));
+    }
+    platform.stop().await;
+}
+
+#[tokio::test]
 async fn releases_go_with_the_images_that_are_theirs_alone() {
     let platform = TestPlatform::start("{}", 0).await;
     let (server, old) = (&platform.server, &platform.old);

@@ -45,11 +45,14 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
     };
     {
         let mut state = world.controller.state();
-        state.plan.layers = vec![layer("a"), layer("b")];
+        let mut pruned = layer("e");
+        pruned["meta"] = json!({"slugbuilder.dependencies": "node"});
+        state.plan.layers = vec![layer("a"), pruned, layer("b")];
+        state.plan.dependencies = vec![layer("f"), layer("d")];
         state.plan.tools = vec![layer("c"), layer("d")];
     }
     let path = |digit: &str| format!("/slugs/layers/{}.squashfs", digit.repeat(64));
-    for digit in ["a", "b", "c", "d"] {
+    for digit in ["a", "b", "c", "d", "e", "f"] {
         world.blobs.put(&path(digit), Vec::new());
     }
     work.push_ok(&world.url(), &["master"]).await;
@@ -63,9 +66,9 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
     assert_eq!(state.builds[1].request["artifacts"], json!([ids[0], ids[1], BUILDER]));
     let layers = |image: usize| &state.images[image]["manifest"]["rootfs"][0]["layers"];
     assert_eq!(layers(0), &json!([layer("c")]), "a tool that the store has");
-    assert_eq!(layers(1), &json!([layer("a")]), "all but the app");
+    assert_eq!(layers(1), &json!([layer("a"), layer("f")]), "the runtime and the whole install");
     assert_eq!(state.images[1]["meta"]["blobstore"], "true");
-    let mounted = format!("{},{}", "c".repeat(64), "a".repeat(64));
+    let mounted = ["c", "a", "f"].map(|digit| digit.repeat(64)).join(",");
     assert_eq!(state.builds[1].request["env"]["MOUNTED_RUNTIME_LAYERS"], mounted);
 
     // The layers of an unverified slug are not mounted.
@@ -75,6 +78,20 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
     let request = world.controller.state().builds[2].request.clone();
     assert_eq!(request["artifacts"], json!([BUILDER]));
     assert!(request["env"].get("MOUNTED_RUNTIME_LAYERS").is_none());
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_does_not_wait_for_the_build_cache() {
+    let (world, work) = World::with_repository().await;
+    for status in [0, 1] {
+        world.controller.state().plan.exit_after_deployment = Some(status);
+        work.commit(&format!("exit {status}")).await;
+        let (accepted, output) = work.push(&world.url(), &["master"]).await;
+        assert!(accepted && output.contains("Application deployed"), "{output}");
+        assert_eq!(output.contains("cache may not have been saved"), status == 1, "{output}");
+        assert!(!output.contains("flynn-published"), "{output}");
+    }
     world.stop().await;
 }
 

@@ -62,7 +62,7 @@ gems_key() {
   done
   reason=$(why_gems_change "${files[@]}")
   if [ -n "$reason" ]; then
-    install_afresh "$reason"
+    explain_reinstall "$reason"
     return
   fi
   [ -f Gemfile.lock ] && lock_has_platform || resolved=$(today)

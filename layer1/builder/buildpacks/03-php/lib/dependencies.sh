@@ -26,7 +26,7 @@ install_packages() {
   [ -f composer.lock ] || command=update
   reason=$(why_install_at_once "$command")
   if [ -n "$reason" ]; then
-    install_afresh "$reason"
+    explain_reinstall "$reason"
     COMPOSER_CACHE_DIR=$downloads/composer install_layer composer '' run_composer "$command" --optimize-autoloader
     return
   fi
@@ -69,13 +69,13 @@ packages_key() {
   local is_local='strings | select(test("^(https?|ssh|git|svn)://|^[^/]+@[^/]+:") | not)'
   vendor=${COMPOSER_VENDOR_DIR:-$(jq -r '.config["vendor-dir"]? // "vendor"' composer.json)}
   if [ -d "$vendor/composer" ]; then
-    install_afresh 'the vendor directory is committed'
+    explain_reinstall 'the vendor directory is committed'
     return
   elif [ -f composer.lock ]; then
     # Composer reports an invalid lock file.
     locations=$(jq -r ".packages[]? | (.dist // .source).url | $is_local" composer.lock 2>/dev/null) || return 0
   elif jq -e 'any(.require | objects | .[]; tostring | test("dev")) or .["minimum-stability"] == "dev"' composer.json >/dev/null; then
-    install_afresh 'composer.json allows branches, and there is no composer.lock'
+    explain_reinstall 'composer.json allows branches, and there is no composer.lock'
     return
   else
     resolved=$(today)
@@ -84,7 +84,7 @@ packages_key() {
   [ -z "$locations" ] || mapfile -t files <<<"$locations"
   for location in "${files[@]}"; do
     [ ! -f "$location" ] || continue
-    install_afresh 'the project has local packages'
+    explain_reinstall 'the project has local packages'
     return
   done
   layer_key "$resolved" composer.json composer.lock auth.json "${files[@]}"

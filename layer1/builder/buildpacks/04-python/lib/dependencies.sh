@@ -31,7 +31,7 @@ choose_dependency_key() {
   found=$(/usr/bin/python3 -I "$here/lib/dependency_inputs.py" inputs "$1" "$root")
   mapfile -t lines <<<"$found"
   if [ -n "${lines[0]}" ]; then
-    install_afresh "${lines[0]}"
+    explain_reinstall "${lines[0]}"
     return
   fi
   inputs_key=$(layer_key "$1 $python $uv_bin $(system_packages)" "${lines[@]:1}")

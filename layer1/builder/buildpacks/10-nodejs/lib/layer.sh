@@ -3,16 +3,14 @@
 
 # Usage: install_or_reuse MANAGER
 install_or_reuse() {
-  local key scripts=() script reusable=.flynn-reusable
+  local key scripts=() script
   find_install_key "$1"
   # The project's own scripts may read any file, so they run in every build and not as part of the install.
   if [ "${#scripts[@]}" -gt 0 ]; then
     mv package.json "$TMPDIR/original-package.json"
     jq 'del(.scripts.postinstall, .scripts.prepare)' "$TMPDIR/original-package.json" >package.json
   fi
-  : >"$reusable"
   install_layer nodejs "$key" install_and_check "$1"
-  rm -f "$reusable"
   forget_key
   [ "${#scripts[@]}" -eq 0 ] || mv "$TMPDIR/original-package.json" package.json
   if scripts_install_packages; then use_downloads "$1"; fi
@@ -25,16 +23,16 @@ find_install_key() {
   key='' scripts=()
   ! is_berry "$manager" || manager=berry
   if [ "${NODE_MODULES_CACHE:-}" = false ]; then
-    result='afresh NODE_MODULES_CACHE is false'
+    result='reinstall NODE_MODULES_CACHE is false'
   elif has_script heroku-prebuild; then
-    result='afresh package.json has the script heroku-prebuild'
+    result='reinstall package.json has the script heroku-prebuild'
   elif [ -L package.json ]; then
-    result='afresh package.json is a symbolic link'
+    result='reinstall package.json is a symbolic link'
   else
     result=$(/usr/bin/python3 -I "$here/lib/reuse.py" inputs "$manager" "$top")
   fi
-  if [[ $result = afresh\ * ]]; then
-    install_afresh "${result#* }"
+  if [[ $result = reinstall\ * ]]; then
+    explain_reinstall "${result#* }"
     return
   fi
   read -ra words <<<"$result"
@@ -64,9 +62,8 @@ install_and_check() {
   [ -n "$key" ] || return 0
   packages=$(/usr/bin/python3 -I "$here/lib/reuse.py" scripts)
   [ -n "$packages" ] || return 0
-  echo "The install scripts of these packages may depend on the project's files: $packages"
-  # The builder never reuses the result of an install that has removed a file.
-  rm "$reusable"
+  echo "The next build installs again, because the install scripts of these packages may depend on the project's files: $packages"
+  forbid_reuse
 }
 
 # Makes the package managers use the download cache. Without this, they start with empty caches.

@@ -1,6 +1,6 @@
 """Decides whether installed packages can be reused by the next build. Runs in the directory where they are installed.
 
-Usage: reuse.py inputs MANAGER TOP   prints "key HASH [SCRIPT…]" or "afresh REASON", before the install. The SCRIPTs are
+Usage: reuse.py inputs MANAGER TOP   prints "key HASH [SCRIPT…]" or "reinstall REASON", before the install. The SCRIPTs are
                                      the project's own, which must then run after the install, in every build.
        reuse.py scripts              prints the installed packages whose install scripts may read or write anything.
 """
@@ -47,7 +47,7 @@ SELF_CONTAINED = re.compile(
 )
 
 
-class Afresh(Exception):
+class NotReusableError(Exception):
     """The reason why the result of an install may depend on more than its known inputs."""
 
 
@@ -90,16 +90,16 @@ def deferred_scripts(manager: str, settings: str) -> list[str]:
     can_defer = manager != "berry" and not os.path.exists("bun.lockb") and not re.search("(?i)ignore.?scripts", settings)
     for name, command in scripts.items():
         if not can_defer or name not in ("postinstall", "prepare") or re.search(r"\b(npm|pnpm|yarn|bun)\b", command):
-            raise Afresh(f"package.json has the script {name}")
+            raise NotReusableError(f"package.json has the script {name}")
     return list(scripts)
 
 
 def member_inputs(path: Path, manifest: Manifest) -> list[Path]:
     """The commands of a workspace member, which are linked only if they exist."""
     for name in scripts_of(path, manifest, PROJECT_SCRIPTS):
-        raise Afresh(f"{path} has the script {name}")
+        raise NotReusableError(f"{path} has the script {name}")
     if '"bin"' in json.dumps(manifest.get("directories")):
-        raise Afresh(f"{path} has directories.bin")
+        raise NotReusableError(f"{path} has directories.bin")
     commands = manifest.get("bin") or {}
     return [path.parent / str(file) for file in (commands.values() if isinstance(commands, dict) else [commands])]
 
@@ -108,7 +108,7 @@ def check_local_packages(sources: str, locks: str) -> None:
     # In lock files, other protocols also stand for the members of a workspace.
     for path in LOCAL_PACKAGE.findall(sources) + re.findall(r"""(?<![\w-])file:([^\s"',:(#][^"',:(#\n]*)""", locks):
         if not path.strip().endswith((*ARCHIVES, ".patch", ".diff")):
-            raise Afresh(f"{path.strip()} is a local package")
+            raise NotReusableError(f"{path.strip()} is a local package")
 
 
 def inputs(manager: str, top: str) -> str:
@@ -121,7 +121,7 @@ def inputs(manager: str, top: str) -> str:
     own = [path for path in files if is_workspace or set(path.parent.parts) <= {".."}]
     for path in own:
         if UNSAFE_FILES.fullmatch(path.name):
-            raise Afresh(f"the project has {path}")
+            raise NotReusableError(f"the project has {path}")
     own = [path for path in own if path.is_file()]
     manifests = {path: manifests[path] for path in own if path in manifests}
     sources = json.dumps(
@@ -134,7 +134,7 @@ def inputs(manager: str, top: str) -> str:
     sources += settings
     settings = "\n".join([settings, *variables])
     if setting := UNSAFE_SETTINGS.search(settings) or re.search(r'injected(?=": true)|configDependencies', sources):
-        raise Afresh(f"the project sets {setting[0]}")
+        raise NotReusableError(f"the project sets {setting[0]}")
     check_local_packages(sources, locks)
     scripts = deferred_scripts(manager, settings)
 
@@ -199,5 +199,5 @@ if sys.argv[1] == "scripts":
 else:
     try:
         print(inputs(*sys.argv[2:]))
-    except Afresh as reason:
-        print("afresh", ascii(str(reason))[1:-1])
+    except NotReusableError as reason:
+        print("reinstall", ascii(str(reason))[1:-1])
