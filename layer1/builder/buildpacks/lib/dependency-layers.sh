@@ -51,6 +51,6 @@ layer_key() {
 discard() {
   local path
   for path; do
-    [ ! -e "$path" ] && [ ! -L "$path" ] || mv -- "$path" "$(mktemp -d -t discarded.XXXXXX)"
+    if [ -e "$path" ] || [ -L "$path" ]; then mv -- "$path" "$(mktemp -d -t discarded.XXXXXX)"; fi
   done
 }

@@ -324,7 +324,16 @@ pnpm||.pnpmfile.cjs||reinstall the project has .pnpmfile.cjs
 pnpm||pnpm-workspace.yaml|injectWorkspacePackages: true|reinstall the project sets injectWorkspacePackages
 berry||.yarnrc.yml|  - path: .yarn/plugins/own.cjs|reinstall the project sets plugins/own.cjs
 npm||node_modules/a/index.js||reinstall the project has node_modules
+npm|"dependencies": {"a": "github:me/a#main"}|||reinstall a is from a repository or URL, and there is no lock file
+npm|"devDependencies": {"a": "me/a"}|||reinstall a is from a repository or URL, and there is no lock file
+bun|"dependencies": {"a": "https://files.example/a.tgz"}|||reinstall a is from a repository or URL, and there is no lock file
+npm|"dependencies": {"a": "github:me/a#main"}|package-lock.json|{}|key
+npm|"dependencies": {"a": "me/a#0123456789012345678901234567890123456789", "b": "npm:@me/b@1"}|||key
+npm||.npmrc|userconfig=.npmrc-ci|reinstall the project sets userconfig
 CASES
+  rm .npmrc
+  same "$(NPM_CONFIG_GLOBALCONFIG=ci reuse inputs npm .)" 'reinstall the project sets GLOBALCONFIG'
+  same "$(YARN_RC_FILENAME=ci.yml reuse inputs berry .)" 'reinstall the project sets RC_FILENAME'
   same "$(NODE_MODULES_CACHE=false key npm)" 'Installing all dependencies, because NODE_MODULES_CACHE is false'
   put package.json '{"scripts": {"heroku-prebuild": "a"}}'
   same "$(key npm)" 'Installing all dependencies, because package.json has the script heroku-prebuild'
@@ -345,18 +354,39 @@ test_unpinned_versions_are_installed_daily() {
 test_unknown_install_scripts_are_found_in_every_layout() {
   put node_modules/esbuild/package.json '{"name": "esbuild", "scripts": {"postinstall": "node install.js"}}'
   put node_modules/addon/package.json '{"scripts": {"install": "prebuild-install -r napi || node-gyp rebuild", "prepare": "a"}}'
-  same "$(reuse scripts)" ''
+  same "$(reuse installed)" ''
   for name in node_modules/{@prisma/client,addon/node_modules/a,.pnpm/b@1/node_modules/b} libs/x/node_modules/c .yarn/unplugged/d-1/node_modules/d; do
     put "$name/package.json" "{\"name\": \"${name##*node_modules/}\", \"scripts\": {\"postinstall\": \"node a.js\"}}"
   done
-  same "$(reuse scripts)" '@prisma/client, a, b, c, d'
+  contains "$(reuse installed)" "the project's files: @prisma/client, a, b, c, d"
+}
+
+test_an_install_that_lacks_a_binary_for_this_platform_is_not_reused() {
+  local cpu=x64
+  [ "$(/usr/bin/uname -m)" = x86_64 ] || cpu=arm64
+  put node_modules/sharp/package.json "{\"optionalDependencies\": {\"fsevents\": \"1\", \"@img/sharp-darwin-$cpu\": \"1\",
+    \"@img/sharp-linux-$cpu\": \"1\", \"@img/sharp-linux-$cpu-musl\": \"1\", \"@img/sharp-linux-s390x\": \"1\"}}"
+  same "$(reuse installed)" "these optional packages are missing: @img/sharp-linux-$cpu"
+  put "node_modules/@img/sharp-linux-$cpu/package.json" '{}'
+  same "$(reuse installed)" ''
+}
+
+test_scripts_that_read_the_package_store_get_it() {
+  local command
+  for command in 'pnpm licenses list' 'pnpm --filter web deploy out' 'pnpm rebuild' 'npm ci'; do
+    put package.json "{\"scripts\": {\"build\": \"$command\"}}"
+    same "$command $(in_pack 10-nodejs scripts_install_packages)" "$command status 0"
+  done
+  put package.json '{"scripts": {"build": "pnpm run lint && vite build", "deploy": "git push"}}'
+  same "$(in_pack 10-nodejs scripts_install_packages)" 'status 1'
 }
 
 test_the_deploy_key_is_gone_before_scripts_run_on_reused_packages() {
   put package.json '{"scripts": {"prepare": "a"}, "dependencies": {"a": "git+ssh://git@git.example/a"}}'
+  put package-lock.json '{}'
   local fakes='request() { echo restored; }; ssh-add() { echo "ssh-add $*"; }; npm() { echo "npm $*"; }; SSH_AUTH_SOCK=agent app_node_options='
   same "$(value 10-nodejs "$fakes; install_dependencies npm")" $'ssh-add -q -D\nnpm --loglevel=error run prepare --include=dev'
-  same "$(ls -A) $(jq -r .scripts.prepare package.json)" 'package.json a'
+  same "$(jq -r .scripts.prepare package.json)" a
 }
 
 run_tests "$@"

@@ -308,4 +308,17 @@ test_bytecode_is_valid_without_times_and_never_stale() {
   same "$(PYTHONPATH=$site /usr/bin/python3 -c 'import shop')" new
 }
 
+test_collectstatic_sees_the_files_of_dependencies_as_new() {
+  python3 -m venv --without-pip .venv
+  put "$(echo .venv/lib/python*/site-packages)/django.py" ''
+  put .venv/admin.css new
+  touch -d @0 .venv/admin.css
+  put shop/own.py ''
+  put shop/manage.py 'import os, sys, own' 'assert __name__ == "__main__" and sys.argv[1] == "collectstatic"' \
+    'print(os.path.getmtime(sys.prefix + "/admin.css") >= os.path.getmtime("committed.css"))'
+  put committed.css old
+  # shellcheck disable=SC2016
+  contains "$(in_pack 04-python 'PATH=$PWD/.venv/bin:$PATH; collect_static_files')" $'True\nstatus 0'
+}
+
 run_tests "$@"

@@ -151,6 +151,17 @@ CASES
   check_keys ruby_key <<<'other|export DAY=tomorrow'
 }
 
+test_a_changed_vendored_gem_is_not_taken_from_the_previous_install() {
+  # Like Bundler, it leaves an installed gem alone.
+  # shellcheck disable=SC2016
+  local install='bundle() { mkdir -p vendor/bundle; cp -n vendor/cache/a-1.gem vendor/bundle/ || true; }
+    mkdir -p "$downloads"; run_bundler; cat vendor/bundle/a-1.gem; rm -r vendor/bundle'
+  put vendor/cache/a-1.gem old
+  same "$(value 02-ruby "$install")" old
+  put vendor/cache/a-1.gem new
+  same "$(value 02-ruby "$install")" new
+}
+
 php_key() { value 03-php "$print_key; advise_on_composer() { :; }; install_packages"; }
 
 # Usage: edit_json FILE FILTER

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, RandomState};
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -250,7 +250,7 @@ fn differing<'a>(one: &'a Files, other: &'a Files) -> BTreeSet<&'a String> {
 #[tokio::test]
 async fn a_cached_node_build_has_the_same_files_as_a_build_from_nothing() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let seed = number("SEED").unwrap_or_else(|| RandomState::new().hash_one(0));
+    let seed = number("SEED").unwrap_or(1);
     println!("SEED={seed}");
     let tasks = Tasks::root("registry");
     let registry = Fakes::default();

@@ -34,7 +34,13 @@ run_bundler() {
     BUNDLE_DEPLOYMENT='' BUNDLE_FROZEN='' bundle lock --add-platform "${arch_name[rubygems]}"
   fi
   # Starting from the previous gems saves compiling their extensions, unless the settings for that have changed.
-  kept=$downloads/bundle/$({ command -v ruby; system_packages; env | sed -nE '/^(BUNDLE_(BUILD|FORCE)_|C(XX)?FLAGS=|LDFLAGS=)/p' | sort; } | short_hash)
+  kept=$downloads/bundle/$({
+    command -v ruby
+    system_packages
+    # Bundler does not notice a vendored gem that was rebuilt with the same version.
+    layer_key '' vendor/cache/*.gem
+    env | sed -nE '/^(BUNDLE_(BUILD|FORCE)_|C(XX)?FLAGS=|LDFLAGS=)/p' | sort
+  } | short_hash)
   if [ -d "$kept" ] && [ ! -d vendor/bundle ]; then
     mkdir -p vendor
     cp -a "$kept" vendor/bundle

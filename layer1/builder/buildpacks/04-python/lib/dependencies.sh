@@ -75,6 +75,7 @@ create_venv() {
   local create=(uv venv --quiet --no-config --python "$python" .venv)
   if ! "${create[@]}" --seed; then
     warn 'Cannot install pip (see above): continuing without it'
+    forbid_reuse
     rm -rf .venv
     "${create[@]}"
   fi

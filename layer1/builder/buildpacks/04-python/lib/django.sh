@@ -77,7 +77,7 @@ collect_static_files() {
   manage=$(find_manage_py)
   [ -n "$manage" ] && python -c 'import django' 2>/dev/null || return 0
   step "Collecting static files ($manage collectstatic)"
-  if output=$(python "$manage" collectstatic --noinput 2>&1); then
+  if output=$(python "$here/lib/collect_static.py" "$manage" 2>&1); then
     tail -n 1 <<<"$output"
   elif grep -qE "STATIC_ROOT setting|Unknown command: 'collectstatic'" <<<"$output"; then
     echo 'Skipped: STATIC_ROOT is not set'

@@ -54,15 +54,15 @@ is_pinned() {
   esac
 }
 
-# Only the installed packages tell which of them have install scripts.
+# Only the installed packages tell which of them have install scripts, and whether an optional one has failed.
 install_and_check() {
-  local packages
+  local reason
   use_downloads "$1"
   install_packages "$1"
   [ -n "$key" ] || return 0
-  packages=$(/usr/bin/python3 -I "$here/lib/reuse.py" scripts)
-  [ -n "$packages" ] || return 0
-  echo "The next build installs again, because the install scripts of these packages may depend on the project's files: $packages"
+  reason=$(/usr/bin/python3 -I "$here/lib/reuse.py" installed)
+  [ -n "$reason" ] || return 0
+  echo "The next build installs again, because $reason"
   forbid_reuse
 }
 
@@ -75,9 +75,9 @@ use_downloads() {
   is_berry "$1" || export YARN_CACHE_FOLDER=$downloads/yarn
 }
 
-# Whether the remaining scripts seem to download packages. SvelteKit's adapter-auto adds an adapter.
+# Whether the remaining scripts seem to download packages or to read pnpm's store. SvelteKit's adapter-auto adds an adapter.
 scripts_install_packages() {
-  grep -qE '\b(p?npm|yarn|bun) ([^"&;]* )?(install|ci|i|add|dlx)\b|@sveltejs/adapter-auto' package.json "$build/package.json"
+  grep -qE '\b(p?npm|yarn|bun) ([^"&;]* )?(install|ci|i|add|dlx|deploy|fetch|licenses|prune|rebuild)\b|@sveltejs/adapter-auto' package.json "$build/package.json"
 }
 
 # Usage: run_as_in_install MANAGER SCRIPT. Runs a script with the settings that the install would pass to it.

@@ -2,7 +2,7 @@
 
 Usage: reuse.py inputs MANAGER TOP   prints "key HASH [SCRIPT…]" or "reinstall REASON", before the install. The SCRIPTs are
                                      the project's own, which must then run after the install, in every build.
-       reuse.py scripts              prints the installed packages whose install scripts may read or write anything.
+       reuse.py installed            prints why the installed packages must not be reused, if there is a reason.
 """
 
 import hashlib
@@ -25,10 +25,14 @@ SKIPPED = {".git", ".venv", ".apt", ".heroku", "node_modules"}
 # The members of package.json that name packages or patches.
 SOURCES = re.compile(r".*[dD]ependencies|overrides|resolutions|pnpm|catalogs?|workspaces")
 LOCAL_PACKAGE = re.compile(r"""(?:\b(?:file|link|portal|exec):|": "(?=\.\.?/|~?/))([^"'\n]*)""")
-# Settings that run other code, copy members, or put packages outside the project.
+# A repository or URL, in any of npm's spellings.
+REMOTE_PACKAGE = re.compile(r"(git[\w+]*|https?|gist|bitbucket):.*|git@.*|[\w-][\w.-]*/[\w.-]+(#.*)?")
+# Packages name their binaries after the platform. Package managers only warn if they cannot download one.
+PLATFORM_PACKAGE = re.compile(rf".*\blinux-{'arm64' if os.uname().machine == 'aarch64' else 'x64'}(-gnu|-glibc)?")
+# Settings that name other settings files, run other code, copy members, or put packages outside the project.
 UNSAFE_SETTINGS = re.compile(
-    r"pnpmfile|inject\w*|config_?dependencies|script.?shell|global.?(virtual.?)?store\W+true"
-    r"|virtual.?store.?dir\b|modules.?(dir|folder)|cache.?folder|yarn_enable_global_cache=(true|1)"
+    r"pnpmfile|inject\w*|config_?dependencies|script.?shell|userconfig|globalconfig|rc_filename"
+    r"|global.?(virtual.?)?store\W+true|virtual.?store.?dir\b|modules.?(dir|folder)|cache.?folder|yarn_enable_global_cache=(true|1)"
     r"|plugins/(?!@yarnpkg/plugin-(constraints|interactive-tools|stage|typescript|version|workspace-tools)\.)[\w@/.-]+",
     re.IGNORECASE,
 )
@@ -111,6 +115,14 @@ def check_local_packages(sources: str, locks: str) -> None:
             raise NotReusableError(f"{path.strip()} is a local package")
 
 
+def check_remote_packages(manifest: Manifest) -> None:
+    for member, packages in manifest.items():
+        if member.lower().endswith("dependencies") and isinstance(packages, dict):
+            for name, version in packages.items():
+                if REMOTE_PACKAGE.fullmatch(str(version)) and not re.search(r"#[0-9a-f]{40}$", version):
+                    raise NotReusableError(f"{name} is from a repository or URL, and there is no lock file")
+
+
 def inputs(manager: str, top: str) -> str:
     files = list(project_files(top))
     manifests = {path: read_manifest(path) for path in files if path.name == "package.json"}
@@ -136,6 +148,9 @@ def inputs(manager: str, top: str) -> str:
     if setting := UNSAFE_SETTINGS.search(settings) or re.search(r'injected(?=": true)|configDependencies', sources):
         raise NotReusableError(f"the project sets {setting[0]}")
     check_local_packages(sources, locks)
+    if not locks:
+        for manifest in manifests.values():
+            check_remote_packages(manifest)
     scripts = deferred_scripts(manager, settings)
 
     found = [path for path in own if any(kind.fullmatch(path.name) for kind in (LOCKS, SETTINGS, OTHER_INPUTS))]
@@ -177,25 +192,34 @@ def installed_packages(modules: Path) -> Iterator[Path]:
     yield from modules.glob(".store/*/package")
 
 
-def unknown_scripts() -> list[str]:
+def check_installed() -> str:
     roots = list(Path().glob(".yarn/unplugged/*/node_modules"))
     for directory, children, _ in os.walk("."):
         if "node_modules" in children:
             roots.append(Path(directory, "node_modules"))
         children[:] = set(children) - SKIPPED - {".yarn"}
     names = set()
+    installed = set()
+    optional: set[str] = set()
     for package in (package for root in roots for package in installed_packages(root)):
         manifest = read_manifest(package / "package.json")
         name = str(manifest.get("name", package.name))
+        installed |= {name, package.name, f"{package.parent.name}/{package.name}"}
+        if isinstance(wanted := manifest.get("optionalDependencies"), dict):
+            optional.update(filter(PLATFORM_PACKAGE.fullmatch, wanted))
         scripts = scripts_of(package / "package.json", manifest, INSTALL_SCRIPTS).values()
         commands = [command.strip() for script in scripts for command in re.split(r"\|\||&&", script)]
         if not SELF_CONTAINED.fullmatch(name) and not all(map(NATIVE_BUILD.fullmatch, commands)):
             names.add(name)
-    return sorted(names)
+    if names:
+        return f"the install scripts of these packages may depend on the project's files: {', '.join(sorted(names))}"
+    if missing := optional - installed:
+        return f"these optional packages are missing: {', '.join(sorted(missing))}"
+    return ""
 
 
-if sys.argv[1] == "scripts":
-    print(", ".join(unknown_scripts()))
+if sys.argv[1] == "installed":
+    print(check_installed())
 else:
     try:
         print(inputs(*sys.argv[2:]))
