@@ -112,20 +112,32 @@ pub(crate) async fn send_when_idle<T, F: Future<Output = Result<T, ClientError>>
     context: &mut Context<'_>,
     send: impl Fn() -> F,
 ) -> Result<T> {
+    let response = send_replacing(controller, app, NEWER_CHANGE, context, send).await?;
+    supported(response)
+}
+
+/// Older controllers lack the endpoints for changes.
+pub(crate) fn supported<T>(response: Result<T, ClientError>) -> Result<T> {
+    optional_in_app(response)?.ok_or_else(|| Error::unsupported("this command"))
+}
+
+/// Repeats a request after each deployment that is in its way, and returns the first other response. The request comes
+/// first, so that only one that the controller would accept cancels a deployment that `replacement` may replace.
+pub(crate) async fn send_replacing<T, F: Future<Output = Result<T, ClientError>>>(
+    controller: &Controller,
+    app: &str,
+    replacement: Option<Replacement>,
+    context: &mut Context<'_>,
+    send: impl Fn() -> F,
+) -> Result<Result<T, ClientError>> {
     let mut is_reported = false;
     for _ in 0..ATTEMPTS {
-        let error = match send().await {
-            Ok(change) => return Ok(change),
+        match send().await {
             Err(error) if error.is_deploy_in_progress() => {
-                wait_for_others(controller, app, NEWER_CHANGE, &mut is_reported, context).await?;
-                continue;
+                wait_for_others(controller, app, replacement, &mut is_reported, context).await?;
             }
-            Err(error) => Error::from(error),
-        };
-        if !error.is_missing_in_app() {
-            return Err(error);
+            response => return Ok(response),
         }
-        return Err(Error::unsupported("this command"));
     }
     Err(too_many_conflicts(app))
 }
@@ -173,7 +185,8 @@ pub(crate) async fn change_json(
 ) -> Result<ReleaseId> {
     let mut is_reported = false;
     for _ in 0..ATTEMPTS {
-        wait_for_others(controller, app, NEWER_CHANGE, &mut is_reported, context).await?;
+        // The edit may still be invalid, so it replaces no deployment.
+        wait_for_others(controller, app, None, &mut is_reported, context).await?;
         let mut release: Lossless<Release> =
             optional_in_app(controller.app_release_as(app).await)?.unwrap_or_default();
         let base = release.value.id.clone();
@@ -218,13 +231,15 @@ pub(crate) async fn deploy(
     base: Option<&ReleaseId>,
     context: &mut Context<'_>,
 ) -> Result<Deployment> {
-    wait_for_others(controller, app, ROLLBACK, &mut false, context).await?;
-    match start(controller, app, release, base).await? {
-        Some(deployment) => {
-            finish(controller, app, &deployment, context).await.map(|()| deployment)
+    let counts = ProcessCounts::new();
+    let send = || controller.deploy_from(app, release, base, &counts);
+    match send_replacing(controller, app, ROLLBACK, context, send).await? {
+        Ok(deployment) => finish(controller, app, &deployment, context).await.map(|()| deployment),
+        Err(error) if error.is_conflict() => {
+            Err(Error::msg(format!("another release of {app} was deployed in the meantime"))
+                .hint("check `flynn release`, then try again"))
         }
-        None => Err(Error::msg(format!("another release of {app} was deployed in the meantime"))
-            .hint("check `flynn release`, then try again")),
+        Err(error) => Err(error.into()),
     }
 }
 
@@ -244,7 +259,7 @@ async fn start(
 
 /// Waits until no deployment is in progress, and cancels one that `replacement` may replace. Prints a notice unless
 /// it `is_reported` already.
-pub(crate) async fn wait_for_others(
+async fn wait_for_others(
     controller: &Controller,
     app: &str,
     replacement: Option<Replacement>,

@@ -39,9 +39,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             .hint("both apps must be in the same cluster"));
     }
     let controller = context.connect(&cluster)?;
-    deploy::wait_for_others(&controller, &app, deploy::NEWER_CHANGE, &mut false, context).await?;
     let promotion = Promotion { from, release: args.release.unwrap_or_default() };
-    let events = optional_in_app(controller.promote(&app, &promotion).await);
+    let send = || controller.promote(&app, &promotion);
+    let events = deploy::send_replacing(&controller, &app, deploy::NEWER_CHANGE, context, send);
+    let events = optional_in_app(events.await?);
     let mut events = events.map_err(Error::plain)?.ok_or_else(|| needs_update("promote"))?;
     let mut label = String::new();
     let deployment = loop {

@@ -4,7 +4,7 @@ use controller_api::{Job, JobState};
 
 use super::shown_id;
 use crate::context::Context;
-use crate::deploy::{self, requested};
+use crate::deploy;
 use crate::error::{Error, Result};
 
 /// Replace running jobs; the old ones stop once the new ones are up
@@ -28,9 +28,9 @@ pub(crate) async fn replace(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     // A restart changes nothing, so it does not replace a deployment.
-    deploy::wait_for_others(&controller, &app, None, &mut false, context).await?;
     let request = || controller.restart(&app, target);
-    let deployment = requested::send(&controller, &app, context, request).await?;
+    let deployment = deploy::send_replacing(&controller, &app, None, context, request).await?;
+    let deployment = deploy::supported(deployment).map_err(Error::plain)?;
     let restart = deployment.restart.clone().unwrap_or_default();
     context.warn(&restart.warnings)?;
     // Restarting a sleeping app only wakes it, which the warning has said.

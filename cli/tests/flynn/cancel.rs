@@ -181,3 +181,63 @@ async fn a_change_that_changes_nothing_deploys_nothing() {
         demo.settle("demo").await;
     }
 }
+
+/// Starts a deployment of `HANG=1`, and waits until it is stuck.
+async fn stuck() -> Demo {
+    let demo = Demo::running().await;
+    demo.start_worker_with(|config| config.stuck_after = Duration::from_millis(100)).await;
+    hang(&demo);
+    demo.patch("/apps/demo/env", r#"{"set": {"HANG": "1"}}"#).await.ok();
+    let is_stuck = async || demo.api().running_deployment("demo").await.unwrap().unwrap().stuck;
+    eventually("it is stuck", is_stuck).await;
+    demo
+}
+
+#[tokio::test]
+async fn only_a_valid_request_that_changes_something_replaces_a_stuck_deployment() {
+    let demo = stuck().await;
+    assert!(demo.succeeds("-a demo env set FOO=bar").await.err.contains("v1: No changes"));
+    demo.fails("-a demo env set -t typo A=1", "not found").await;
+    demo.fails("-a demo file remove /missing", "has no file").await;
+    demo.fails("promote no-such-app demo", "not found").await;
+    assert_eq!(demo.api().running_deployment("demo").await.unwrap().unwrap().cancellation, None);
+
+    let undone = demo.succeeds("-a demo env unset HANG").await;
+    assert!(undone.err.contains("Canceled the deployment of v2 (Set HANG)"), "{undone:?}");
+    assert_first_release_runs(&demo).await;
+}
+
+/// Lets all jobs come up once a command has polled the running deployment twice.
+async fn release_after_polls(demo: &Demo) {
+    let id = demo.api().running_deployment("demo").await.unwrap().unwrap().id.unwrap();
+    let poll = format!("GET /deployments/{id}");
+    let polls = async || demo.proxy.asked().iter().filter(|it| **it == poll).count() > 1;
+    eventually("the command waits", polls).await;
+    demo.scheduler.set_rule(|_| JobBehaviour::Work);
+}
+
+#[tokio::test]
+async fn a_restart_waits_for_a_stuck_deployment() {
+    let demo = stuck().await;
+    tokio::join!(demo.succeeds("-a demo restart"), release_after_polls(&demo));
+    assert!(demo.env("demo").await.contains_key("HANG"));
+}
+
+#[tokio::test]
+async fn a_second_rollback_follows_the_first() {
+    let demo = Demo::running().await;
+    demo.patch("/apps/demo/env", r#"{"set": {"BAD": "1"}}"#).await.ok();
+    demo.settle("demo").await;
+    demo.kill_worker().await;
+    demo.post("/apps/demo/deploy", &json!({"id": demo.first}).to_string()).await.ok();
+    let text = "A rollback to v1 is already in progress";
+    assert!(demo.succeeds("-a demo release rollback --dry-run v1").await.out.contains(text));
+    let resume = async {
+        let follows = async || demo.proxy.asked().iter().any(|it| it.contains("/events"));
+        eventually("the command follows it", follows).await;
+        demo.start_worker().await;
+    };
+    let (output, ()) = tokio::join!(demo.succeeds("-a demo release rollback -y"), resume);
+    assert!(output.err.contains(text), "{output:?}");
+    assert_first_release_runs(&demo).await;
+}

@@ -121,7 +121,7 @@ pub(crate) async fn prepare(
         revision: commit.commit.clone(),
         env: BTreeMap::new(),
         defaults: BTreeMap::new(),
-        meta: release_meta(commit),
+        meta: release_meta(commit, "git.subject"),
     };
     Ok((order, Source::Tree { directory: git.directory.clone(), time, submodules }))
 }
@@ -175,13 +175,13 @@ pub(crate) async fn read_commit(git: &Git, commit: &str) -> Result<FetchedCommit
     Ok(FetchedCommit { commit: commit.to_owned(), message, author, new_host: String::new() })
 }
 
-/// The metadata of a release of this commit.
-pub(crate) fn release_meta(commit: &FetchedCommit) -> BTreeMap<String, String> {
+/// The metadata of a release of this commit. Controllers recognize a push by the absence of `git.message`.
+pub(crate) fn release_meta(commit: &FetchedCommit, message_key: &str) -> BTreeMap<String, String> {
     let meta = [
         ("git", "true"),
         ("git.commit", &commit.commit),
         ("git.author", &commit.author),
-        ("git.message", &commit.message),
+        (message_key, &commit.message),
     ];
     meta.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use controller_api::{
     App, Artifact, BuildResult, Client, Denial, DeployRefusal as _, Deployment, DeploymentEvent,
-    DeploymentStatus, EventFilter, EventType, Job, JobState, NewBuildDeployment, Replacement,
+    DeploymentStatus, EventFilter, EventType, Job, JobState, NewBuildDeployment,
 };
 use kit_diagnostics::{CRASH_LINES, crash_excerpt, with_causes};
 use kit_http::{ClientError, Request};
@@ -55,10 +55,8 @@ pub(crate) async fn deploy(
             }
             Err(error) => return Err(error.into()),
         }
-        match controller
-            .replace_running_deployment(id, Some(Replacement::Change), deadline, drop)
-            .await
-        {
+        // A stuck deployment is not replaced, because `docker push` could not tell its user.
+        match controller.wait_for_running_deployment(id, deadline).await {
             Err(ClientError::Timeout { .. }) if Instant::now() + POLL_INTERVAL > deadline => {
                 return Err(DeployError::Others);
             }

@@ -30,11 +30,17 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let current = controller.app_release(&app).await?;
     let running = optional(controller.running_deployment(&app).await)?.flatten();
     let running = running.filter(|it| it.old_release == current.id && it.new_release != current.id);
-    let target = match id {
-        Some(id) => deploy::find(&controller, &app, &id).await?,
-        None if running.is_some() => current.clone(),
-        None => previous(&controller, &app, &current).await?,
+    let rollback = running.as_ref().and_then(|it| it.rollback.as_ref()).map(|it| it.target);
+    let target: Release = match (id, rollback) {
+        (Some(id), _) => deploy::find(&controller, &app, &id).await?,
+        (None, Some(number)) => deploy::find(&controller, &app, &format!("v{number}")).await?,
+        (None, None) if running.is_some() => current.clone(),
+        (None, None) => previous(&controller, &app, &current).await?,
     };
+    let is_same = |it: &&Deployment| rollback == Some(target.number) && it.cancellation.is_none();
+    if let Some(running) = running.as_ref().filter(is_same) {
+        return follow(running, &target, dry_run, context).await;
+    }
     if let Some(running) = running.filter(|_| target.id == current.id) {
         return cancel(&running, &current, (yes, dry_run), context).await;
     }
@@ -90,6 +96,24 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     context.stderr(format!("Successfully rolled back to release {name}."))
 }
 
+/// Waits for a rollback to the same release that is already in progress.
+async fn follow(
+    running: &Deployment,
+    target: &Release,
+    dry_run: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let text = format!("A rollback to {} is already in progress", target.label());
+    if dry_run {
+        return context.stdout(format!("{text}."));
+    }
+    context.stderr(format!("{text}, waiting for it to finish."))?;
+    let (controller, app) = context.controller_and_app()?;
+    deploy::finish(&controller, &app, running, context).await?;
+    let name = context.release_name(target);
+    context.stderr(format!("Successfully rolled back to release {name}."))
+}
+
 /// Returns to the current release while a deployment is replacing it.
 async fn cancel(
     running: &Deployment,
@@ -116,8 +140,9 @@ async fn deploy_previewed(
     preview: &RollbackPreview,
     context: &mut Context<'_>,
 ) -> Result<Deployment> {
-    deploy::wait_for_others(controller, app, deploy::ROLLBACK, &mut false, context).await?;
-    let deployment = controller.roll_back(app, release, &preview.token).await;
+    let send = || controller.roll_back(app, release, &preview.token);
+    let deployment =
+        deploy::send_replacing(controller, app, deploy::ROLLBACK, context, send).await?;
     let deployment = deployment.map_err(|error| Error::from(error).plain())?;
     deploy::finish(controller, app, &deployment, context).await.map(|()| deployment)
 }

@@ -70,10 +70,16 @@ impl Release {
         meta("slugrunner.stack").is_some() || (is_pushed && meta(META_IMAGE).is_none())
     }
 
+    /// The message of the commit that was built. That of a push has its own key, because `git.message` marks a build
+    /// from a URL.
+    pub fn commit_message(&self) -> Option<&String> {
+        self.meta.get("git.message").or_else(|| self.meta.get("git.subject"))
+    }
+
     /// The first line of the message of the commit that was built, shortened for a list. It is not escaped.
     pub fn commit_subject(&self) -> Option<String> {
         const MAX_CHARACTERS: usize = 72;
-        let subject = self.meta.get("git.message")?.trim().lines().next()?;
+        let subject = self.commit_message()?.trim().lines().next()?;
         Some(match subject.chars().nth(MAX_CHARACTERS) {
             Some(_) => subject.chars().take(MAX_CHARACTERS - 3).chain("...".chars()).collect(),
             None => subject.to_owned(),

@@ -53,7 +53,6 @@ pub(crate) async fn create(
     let app = store::apps::find_id(change.tx(), &app).await?;
     let app = store::apps::lock(&change, &app).await?;
     let release = releases::named_in(&change, &caller, &app, body).await?;
-    store::deployments::refuse_concurrent(&change, &app).await?;
     let base = match &request.base {
         Some(base) => {
             let id = store::releases::resolve(change.tx(), &store::apps::id(&app)?, base).await;
@@ -82,6 +81,7 @@ pub(crate) async fn create(
 }
 
 /// Starts a deployment of a locked app, if the caller may run the release. `requested` are the counts for an app without running jobs.
+/// Another deployment is the last reason for a refusal, because clients then replace one that is stuck.
 pub(crate) async fn start(
     change: &mut Change<'_>,
     caller: &Caller,
@@ -124,6 +124,7 @@ pub(crate) async fn start_after(
             releases::rules::startable(release)?;
             releases::kept::keep_first(change, app, release, &requested).await?;
         }
+        store::deployments::refuse_concurrent(change, app).await?;
         // The old release serves requests during the deployment, and again if it fails.
         let woken =
             changes::wake(change, &store::apps::id(app)?, None, "the app is being deployed")
@@ -144,6 +145,7 @@ pub(crate) async fn start_after(
         deployment
     } else {
         // There are no jobs to start or stop.
+        store::deployments::refuse_concurrent(change, app).await?;
         let (status, id) = (DeploymentStatus::Complete, store::apps::id(app)?);
         releases::make_current(change, starter, app, release).await?;
         desired::store(change, &id, &wanted).await?;

@@ -307,17 +307,19 @@ pub(crate) async fn set_release(change: &Change<'_>, token: &str, id: &ReleaseId
     execute(change.tx(), query, params! { token, id.as_str() }).await
 }
 
-/// Records the release of a push. False if the app has no such build, or its claim has ended.
+/// Records the release of a push. False if the pusher has no such build in the app, or its claim has ended.
 pub(crate) async fn set_release_of_push(
     change: &Change<'_>,
     app: &AppId,
     id: &str,
+    pusher: &Principal,
     release: &ReleaseId,
 ) -> Result<bool> {
     let query = "UPDATE builds SET release_id = $3::text::uuid WHERE app_id = $1::text::uuid AND id = $2::text::uuid \
-         AND is_attached AND claim IS NOT NULL RETURNING 1";
-    exists(change.tx(), query, params! { app.as_str(), rows::uuid_form(id), release.as_str() })
-        .await
+         AND is_attached AND claim IS NOT NULL AND requester @> $4::jsonb RETURNING 1";
+    let holder = Json(&pusher.holder);
+    let values = params! { app.as_str(), rows::uuid_form(id), release.as_str(), holder };
+    exists(change.tx(), query, values).await
 }
 
 /// The status of the deployment of the build's release. None if it has not begun.

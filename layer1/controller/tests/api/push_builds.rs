@@ -4,7 +4,7 @@ use controller_api::{
     BuildOutcome, BuildReport, BuildState, BuildStep, Client, DeploymentStatus, FetchedCommit,
     NewBuild, NewPush, PushClaim, Release,
 };
-use fixture::{JobBehaviour, TestCluster, eventually};
+use fixture::{JobBehaviour, On, TestCluster, eventually};
 use serde_json::json;
 
 use crate::kept_builds::slug;
@@ -120,4 +120,27 @@ async fn a_push_that_is_canceled_after_creating_its_release_has_not_failed() {
     api.report_build(&claim.id, &last_report(&claim, BuildOutcome::Failed)).await.unwrap();
     let build = api.build(APP, "2").await.unwrap();
     assert!(build.state == BuildState::Canceled && build.error.contains("of v2"), "{build:?}");
+    cluster.settle(APP).await;
+    let status = cluster.get("/apps/shop/status").await.ok();
+    assert_eq!(status["problems"], json!([]));
+}
+
+#[tokio::test]
+async fn only_its_pusher_deploys_a_push() {
+    let cluster = start().await;
+    let ada = cluster.user("ada", "deployer", On::App(APP)).await.api();
+    let mut request = slug(&cluster, "web", json!({})).await;
+    let meta = json!({"git": "true", "git.commit": "abcdef0", "git.subject": "Fix"});
+    request.build.meta = serde_json::from_value(meta).unwrap();
+    let api = cluster.api();
+    let theirs = push(&ada).await;
+    let error = api.deploy_push(APP, &theirs.id, &request).await.unwrap_err();
+    assert!(error.to_string().contains("somebody else's"), "{error}");
+    assert_eq!(api.build(APP, &theirs.id).await.unwrap().release, None);
+
+    let deployed = api.deploy_push(APP, &push(&api).await.id, &request).await.unwrap();
+    assert_eq!(deployed.release.commit_subject().unwrap(), "Fix");
+    assert_eq!(cluster.get("/apps/shop/source").await.ok()["kind"], "push");
+    cluster.settle(APP).await;
+    ada.deploy_push(APP, &theirs.id, &request).await.unwrap();
 }

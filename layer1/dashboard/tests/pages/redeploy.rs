@@ -71,3 +71,21 @@ async fn a_deployer_cancels_a_deployment() {
     assert!(page.contains("was canceled by ada") && !page.contains(&action), "{page}");
     assert!(!cluster.env("shop").await.contains_key("HANG"));
 }
+
+#[tokio::test]
+async fn a_repeated_rollback_leaves_the_first_running() {
+    let site = Site::start().await;
+    let cluster = &site.cluster;
+    cluster.app("shop").await;
+    cluster.patch("/apps/shop/env", r#"{"set": {"BAD": "1"}}"#).await.ok();
+    cluster.settle("shop").await;
+    cluster.kill_worker().await;
+    let browser = site.login("ada", "deployer", On::App("shop")).await;
+    let path = "/apps/shop/deployments/rollback/v1";
+    let token = browser.get(path).await.field("preview");
+    for expected in ["has started", "already in progress"] {
+        let page = browser.post(path, &[("preview", &token)]).await;
+        assert!(page.notice.contains(expected), "{page:?}");
+    }
+    assert_eq!(cluster.api().running_deployment("shop").await.unwrap().unwrap().cancellation, None);
+}

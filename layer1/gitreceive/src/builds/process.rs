@@ -183,7 +183,7 @@ async fn check_out(
             .await;
     }
     terminal.print_line(&format!("       {commit:.7} {message} ({author})")).await;
-    order.meta.extend(hook::release_meta(&fetched));
+    order.meta.extend(hook::release_meta(&fetched, "git.message"));
     order.revision = commit;
     send(&Message::Fetched(FetchedCommit { new_host, ..fetched })).await;
     let time = hook::check_out(git, &order.revision).await?;

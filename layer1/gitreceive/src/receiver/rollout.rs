@@ -8,7 +8,7 @@ use controller_api::{
     BuildDeployment, BuildStep, DeployRefusal as _, Deployment, NewBuildDeployment, Release,
     Replacement, RouteSummary,
 };
-use kit_ids::{ArtifactId, ReleaseId};
+use kit_ids::{ArtifactId, DeploymentId, ReleaseId};
 use tokio::time::{Instant, timeout};
 
 use super::method::Method;
@@ -249,6 +249,18 @@ async fn wait_for_others(
     outcome.map_err(|error| ReceiveError::Deploy(outage::explain(&error)))
 }
 
+/// A replacement may discard the kept build, or keep its own instead.
+async fn canceled_hint(context: &StageContext<'_>, id: Option<DeploymentId>) -> String {
+    if let Some(id) = id
+        && let Ok(deployment) = context.controller.deployment(&id).await
+        && deployment.cancellation.is_some_and(|it| it.replacement.is_none())
+    {
+        let app = &context.target.app.name;
+        return format!("hint: the build is kept. To deploy it: flynn -a {app} redeploy");
+    }
+    "hint: to deploy this code, push again".to_owned()
+}
+
 /// Follows the deployment to its end.
 async fn follow(
     context: &StageContext<'_>,
@@ -266,11 +278,10 @@ async fn follow(
             .await;
         terminal.print_line(&format!("-----> Waiting for initial {initial} to start...")).await;
     }
+    let id = deployment.id.clone();
     if let Err(failure) = deploy::follow(context, deployment, terminal).await? {
         if failure.is_canceled {
-            let app = &context.target.app.name;
-            let hint = format!("hint: the build is kept. To deploy it: flynn -a {app} redeploy");
-            terminal.print_line(&hint).await;
+            terminal.print_line(&canceled_hint(context, id).await).await;
             return Err(ReceiveError::Deploy(failure.error));
         }
         let is_web = failure.process_type == WEB || counts.keys().eq([WEB]);

@@ -350,12 +350,17 @@ fn deploy(controller: &Controller, order: &Value) -> Value {
         (error, count.is_some())
     };
     let status = if error.is_some() { "failed" } else { "complete" };
-    let ended = json!({"id": id, "status": status, "new_release": order["id"],
+    let cancellation = match error.unwrap_or_default() {
+        error if error.contains("was canceled") => Some(json!({})),
+        error if error.contains("was replaced") => Some(json!({"replacement": "rollback"})),
+        _ => None,
+    };
+    let ended = json!({"id": id, "status": status, "new_release": order["id"], "cancellation": cancellation,
         "finished_at": "2026-01-01T00:00:00Z"});
     controller.state().deployments.insert(id.clone(), ended);
     let event = |status, error: &str| {
         json!({"deployment": id, "release": order["id"], "status": status,
-            "job_type": "web", "error": error, "canceled": error.contains("was canceled")})
+            "job_type": "web", "error": error, "canceled": cancellation.is_some() && status == "failed"})
     };
     controller.tell("deployment", &id, &event("pending", ""));
     if is_first {

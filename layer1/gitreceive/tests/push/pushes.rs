@@ -34,7 +34,7 @@ async fn a_first_push_builds_releases_and_scales() {
     assert_eq!(release["artifacts"], json!([RUNNER, slug]));
     assert_eq!(
         release["meta"],
-        json!({"git": "true", "git.commit": commit, "git.author": "n", "git.message": "one",
+        json!({"git": "true", "git.commit": commit, "git.author": "n", "git.subject": "one",
             "slugrunner.stack": "heroku-18"})
     );
     assert_eq!(
@@ -242,6 +242,9 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
     let said =
         rejected("Error deploying app release: the deployment of v2 was canceled by ada").await;
     assert!(said.contains("flynn -a demo redeploy") && !said.contains("Last lines"), "{said}");
+    plan(&|plan| plan.deploy_error = Some("the deployment of v2 was replaced by a rollback"));
+    let said = rejected("hint: to deploy this code, push again").await;
+    assert!(!said.contains("redeploy") && !said.contains("Last lines"), "{said}");
     plan(&|plan| plan.deploy_error = Some("web job failed to start: listens on [::]:3000"));
     rejected("hint: change the server to listen on 0.0.0.0 and on the port in the variable PORT")
         .await;

@@ -24,7 +24,8 @@ pub const META_STACK: &str = "slugrunner.stack";
 /// Metadata of images' releases: the process types that a Procfile or `heroku.yml` added, a comma list.
 const META_OF_PROCFILE: &str = "git.process_types";
 /// Metadata that describes the commit of one build. Not every kind of source has all of it.
-const META_OF_COMMIT: [&str; 4] = ["git.commit", "git.author", "git.message", META_GIT_URL];
+const META_OF_COMMIT: [&str; 5] =
+    ["git.commit", "git.author", "git.message", "git.subject", META_GIT_URL];
 const WEB_PORT: u16 = 8080;
 /// The error of a component whose controller does not deploy builds.
 pub const OLD_CONTROLLER: &str = "the controller is older than this component: finish the cluster's update with `flynn-host update`, then push again";

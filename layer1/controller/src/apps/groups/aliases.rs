@@ -32,7 +32,7 @@ pub(crate) async fn patch(
     let change = Change::begin(&mut client).await?;
     membership::check_names(&controller, change.tx(), &Vec::from_iter(set.keys().cloned())).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
-    let mut edit = Edit::begin(&change, &id).await?;
+    let mut edit = Edit::propose(&change, &id).await?;
     if edit.app.is_system() {
         return Err(Error::invalid("the apps of the platform cannot have host aliases"));
     }
@@ -45,7 +45,12 @@ pub(crate) async fn patch(
         check_variable(&edit.release, variable)?;
         host_aliases::set(&mut edit.release, name, variable);
     }
-    changes::deploy(change, edit, &caller, &author, Vec::new()).await
+    let part = |release: &Release| {
+        let mut aliases = host_aliases::all(release);
+        aliases.retain(|name, _| set.contains_key(name));
+        aliases
+    };
+    changes::deploy(change, edit, part, (&caller, &author), Vec::new()).await
 }
 
 /// Only this endpoint requires a value: a later release may lose the variable, for example with its database.

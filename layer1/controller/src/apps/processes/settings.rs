@@ -169,7 +169,7 @@ async fn edit_settings(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
-    let mut edit = Edit::begin(&change, &id).await?;
+    let mut edit = Edit::propose(&change, &id).await?;
     if edit.app.is_system() {
         let text = format!("cannot change {name} of {}: it is part of the platform", edit.app.name);
         return Err(Error::invalid(text));
@@ -189,6 +189,11 @@ async fn edit_settings(
         edit.release.set_restart_after(&name, time).map_err(|error| refusal(&name, &error))?;
     }
     if !edit.is_changed() {
+        edit.confirm_unchanged(|release| {
+            let process = release.processes.get(&name)?;
+            let settings = (release.run_settings(&name), release.restart_after(&name));
+            Some((process.ports.clone(), process.effective_stop_timeout(), settings))
+        })?;
         return Ok(Json(None));
     }
     let edited = edit.deploy(&mut change, caller, author).await?;

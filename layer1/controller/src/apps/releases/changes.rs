@@ -43,8 +43,14 @@ pub(crate) async fn env(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
-    let mut edit = Edit::begin(&change, &id).await?;
+    let mut edit = Edit::propose(&change, &id).await?;
     deployments::refuse_outdated_base(&edit.app, base.as_deref())?;
+    let mut named = Vec::from_iter(shared.keys().map(|name| Variable::new("", name)));
+    for (process_type, ProcessEnvChange { set, references, write_only, unset }) in &scopes {
+        let names = set.keys().chain(references.keys()).chain(write_only.keys()).chain(unset);
+        let process_type = process_type.as_deref().unwrap_or_default();
+        named.extend(names.map(|name| Variable::new(process_type, name)));
+    }
     let (mut warnings, referred) = (Vec::new(), shared.clone());
     for (process_type, mut scope) in scopes {
         let (app, name) = (&edit.app, process_type.as_deref().unwrap_or_default());
@@ -76,7 +82,13 @@ pub(crate) async fn env(
             "{variable} does not have its database's current password, so the app cannot log in with it"
         ));
     }
-    deploy(change, edit, &caller, &author, warnings).await
+    let part = |release: &Release| Vec::from_iter(named.iter().map(|it| definition(release, it)));
+    deploy(change, edit, part, (&caller, &author), warnings).await
+}
+
+/// A variable's value, and its template if it is a reference.
+fn definition(release: &Release, variable: &Variable) -> [Option<String>; 2] {
+    [variable.get(release), references::template(release, variable)].map(|it| it.map(str::to_owned))
 }
 
 /// Changes the variables of a process type, or those of the app. Write-only values are already in `set`, as
@@ -157,12 +169,12 @@ pub(crate) async fn limits(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
-    let mut edit = Edit::begin(&change, &id).await?;
+    let mut edit = Edit::propose(&change, &id).await?;
     let mut warnings = Vec::new();
     if name != BUILDER && !edit.base.processes.contains_key(&name) {
         warnings.push(format!("{name:?} is not an existing process type, setting anyway"));
     }
-    let resources = &mut edit.release.processes.entry(name).or_default().resources;
+    let resources = &mut edit.release.processes.entry(name.clone()).or_default().resources;
     for (kind, limit) in request.limits() {
         if limit < 1 {
             return Err(Error::field(kind.as_str(), "must be greater than 0"));
@@ -173,7 +185,11 @@ pub(crate) async fn limits(
         let request = old.request.filter(|_| is_reserved).map_or(limit, |it| it.min(limit));
         resources.set(kind, Some(request), Some(limit));
     }
-    deploy(change, edit, &caller, &author, warnings).await
+    let part = |release: &Release| {
+        let process = release.processes.get(&name)?;
+        Some(Vec::from_iter(request.limits().map(|(kind, _)| process.resources.get(kind).limit)))
+    };
+    deploy(change, edit, part, (&caller, &author), warnings).await
 }
 
 /// `PATCH /apps/A/processes/:type/volumes`
@@ -205,7 +221,9 @@ pub(crate) async fn volumes(
 
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
-    let mut edit = Edit::begin(&change, &id).await?;
+    let mut edit = Edit::propose(&change, &id).await?;
+    let paths = request.add.keys().chain(request.share.keys()).chain(request.resize.keys());
+    let paths = Vec::from_iter(paths.chain(&request.remove).cloned());
     let warnings = change_volumes(&mut edit, &process_type, request).map_err(|error| {
         let hint = error.hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
         Error::invalid(error.message + &hint)
@@ -214,7 +232,11 @@ pub(crate) async fn volumes(
     capacity?;
     volumes::requests::check_offered(&change, &caller, &edit.app, &edit.release, &edit.base)
         .await?;
-    deploy(change, edit, &caller, &author, warnings).await
+    let part = |release: &Release| {
+        let volumes = release.processes.get(&process_type).into_iter().flat_map(|it| &it.volumes);
+        Vec::from_iter(volumes.filter(|volume| paths.contains(&volume.path)).cloned())
+    };
+    deploy(change, edit, part, (&caller, &author), warnings).await
 }
 
 /// Returns warnings. Only the names of new volumes are validated, because releases may have others.
@@ -300,14 +322,18 @@ fn separate_volume_warning(release: &Release, added: &VolumeName) -> Option<Stri
     ))
 }
 
-pub(crate) async fn deploy(
+/// `part` reads what the request names from a release.
+pub(crate) async fn deploy<T: PartialEq>(
     mut change: Change<'_>,
     edit: Edit,
-    caller: &Caller,
-    author: &Author,
+    part: impl Fn(&Release) -> T,
+    (caller, author): (&Caller, &Author),
     warnings: Vec<String>,
 ) -> Result<Json<ReleaseChange>> {
     let unchanged = edit.is_redundant();
+    if unchanged {
+        edit.confirm_unchanged(part)?;
+    }
     let Edited { release, deployment } =
         if unchanged { skip(edit) } else { edit.deploy(&mut change, caller, author).await? };
     change.commit().await?;

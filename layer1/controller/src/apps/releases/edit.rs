@@ -7,12 +7,12 @@ use kit_ids::AppId;
 use super::Author;
 use super::kept::Kept;
 use crate::apps::deployments;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
 
-/// An edit of a locked app that has no deployment in progress. Dropping it changes nothing.
+/// An edit of a locked app. Dropping it changes nothing.
 pub(crate) struct Edit {
     pub(crate) app: App,
     /// The release that the edit starts from. It is empty if the app has none. If the app has no code yet but a
@@ -23,6 +23,8 @@ pub(crate) struct Edit {
     /// The jobs to start if the app runs none.
     pub(crate) counts: ProcessCounts,
     kept: Option<Kept>,
+    /// The release of the deployment in progress.
+    pending: Option<Release>,
 }
 
 /// The stored release of an edit, and its deployment. That is already complete if the app has no jobs.
@@ -39,15 +41,31 @@ impl Edit {
 
     /// Returns `None` while the app has a deployment in progress.
     pub(crate) async fn try_begin(change: &Change<'_>, app: &AppId) -> Result<Option<Self>> {
+        Ok(Some(Self::propose(change, app).await?).filter(|edit| edit.pending.is_none()))
+    }
+
+    /// Like [`Self::begin`], but a deployment in progress fails only [`Self::deploy`] and [`Self::confirm_unchanged`].
+    /// So an invalid request gets its own error, and its client does not replace a stuck deployment for nothing.
+    pub(crate) async fn propose(change: &Change<'_>, app: &AppId) -> Result<Self> {
         let app = store::apps::lock(change, app).await?;
-        if store::deployments::is_running(change, &app).await? {
-            return Ok(None);
-        }
+        let pending = pending_release(change, &app).await?;
         let current = super::current_or_empty(change.tx(), &app).await?;
         let is_first = current.artifacts.is_empty() && !app.is_system();
         let kept = if is_first { Kept::find(change.tx(), &app, &current).await? } else { None };
         let base = kept.as_ref().map_or(current, |kept| kept.release.clone());
-        Ok(Some(Self { app, release: base.clone(), base, counts: ProcessCounts::new(), kept }))
+        Ok(Self { app, release: base.clone(), base, counts: ProcessCounts::new(), kept, pending })
+    }
+
+    /// Fails like [`Self::begin`] if the deployment in progress changes what the request names, which `part` reads.
+    /// "No changes" would then be untrue once that deployment completes.
+    pub(crate) fn confirm_unchanged<T: PartialEq>(
+        &self,
+        part: impl Fn(&Release) -> T,
+    ) -> Result<()> {
+        if self.pending.as_ref().is_some_and(|pending| part(pending) != part(&self.release)) {
+            return Err(store::deployments::already_in_progress());
+        }
+        Ok(())
     }
 
     pub(crate) fn is_changed(&self) -> bool {
@@ -68,7 +86,7 @@ impl Edit {
         caller: &Caller,
         author: &Author,
     ) -> Result<Edited> {
-        let Self { app, base, mut release, counts, kept } = self;
+        let Self { app, base, mut release, counts, kept, pending: _ } = self;
         super::hold_build_token(change, caller).await?;
         if let Some(kept) = kept {
             return Box::pin(kept.deploy_edit(change, caller, &app, release, author)).await;
@@ -81,4 +99,14 @@ impl Edit {
         let deployment = deployments::start(change, caller, &app, &release, counts).await?;
         Ok(Edited { release, deployment })
     }
+}
+
+/// The release of a locked app's deployment in progress.
+pub(super) async fn pending_release(change: &Change<'_>, app: &App) -> Result<Option<Release>> {
+    let Some(id) = store::deployments::running(change.tx(), &store::apps::id(app)?).await? else {
+        return Ok(None);
+    };
+    let (deployment, _) = store::deployments::find(change.tx(), &id).await?;
+    let release = deployment.new_release.ok_or(Error::NotFound)?;
+    store::releases::find_any(change.tx(), release.as_str()).await.map(Some)
 }

@@ -47,7 +47,7 @@ pub(crate) async fn change(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
-    let mut edit = Edit::begin(&change, &id).await?;
+    let mut edit = Edit::propose(&change, &id).await?;
     let name = &edit.app.name;
     if edit.app.is_system() {
         let text = format!("cannot change the files of {name}: it is part of the platform");
@@ -62,7 +62,9 @@ pub(crate) async fn change(
         files::remove(&mut edit.release, path);
     }
     set.iter().for_each(|file| files::set(&mut edit.release, file));
-    super::changes::deploy(change, edit, &caller, &author, Vec::new()).await
+    let part =
+        |release: &Release| Vec::from_iter(set.iter().map(|it| files::get(release, &it.path)));
+    super::changes::deploy(change, edit, part, (&caller, &author), Vec::new()).await
 }
 
 /// Checks the files of a new release, unless they are the current ones.

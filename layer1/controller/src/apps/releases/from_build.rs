@@ -21,6 +21,7 @@ use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
+use crate::store::delegation::Principal;
 use crate::store::kept_builds::KeptBuild;
 
 /// Counted in bytes, not characters.
@@ -42,13 +43,13 @@ pub(crate) async fn deploy(
     let routes = Declared::lock(&change, &id, &request.build).await?;
     let app = store::apps::lock(&change, &id).await?;
     fields::strategy(&caller, app.strategy)?;
-    store::deployments::refuse_concurrent(&change, &app).await?;
     let mut response = perform(&mut change, &caller, &app, request, &author).await?;
     // This keeps the build from being canceled until the transaction ends.
     if let (Some(build), Some(release)) = (headers.get(BUILD_HEADER), &response.release.id) {
         let build = build.to_str().unwrap_or_default();
-        if !store::builds::set_release_of_push(&change, &id, build, release).await? {
-            let text = "the push's build was canceled or has expired: see `flynn build`";
+        let pusher = Principal::new(&caller);
+        if !store::builds::set_release_of_push(&change, &id, build, &pusher, release).await? {
+            let text = "the push's build was canceled, has expired or is somebody else's: see `flynn build`";
             return Err(ApiError::precondition_failed(text).into());
         }
     }
@@ -75,6 +76,10 @@ async fn perform(
     let artifact = artifact.map_err(|error| error.if_not_found(missing()))?;
     let current = super::current_or_empty(change.tx(), app).await?;
     if request.unless_current && current.artifacts.iter().eq(&artifact.id) {
+        let pending = super::edit::pending_release(change, app).await?;
+        if pending.is_some_and(|pending| pending.artifacts != current.artifacts) {
+            return Err(store::deployments::already_in_progress());
+        }
         store::kept_builds::delete(change, &id).await?;
         return Ok(BuildDeployment { release: current, ..BuildDeployment::default() });
     }
@@ -98,6 +103,7 @@ async fn perform(
             super::create_in(change, caller, &id, release, author).await?
         }
     };
+    store::deployments::refuse_concurrent(change, app).await?;
     let (release, step) = (&planned.release, request.step.unwrap_or(BuildStep::Deploy));
     audit::note("release", release.label());
     audit::note("step", step);

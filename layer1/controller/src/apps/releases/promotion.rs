@@ -91,7 +91,6 @@ async fn plan(
     let app = store::apps::lock(change, &id).await?;
     let (from, source) = find_source(change, caller, &app, promotion).await?;
     fields::strategy(caller, app.strategy)?;
-    store::deployments::refuse_concurrent(change, &app).await?;
     let source_id = source.id.as_ref().map_or("", |id| id.as_str());
     let Some(artifact) = store::artifacts::of_release(change.tx(), source_id).await?.pop() else {
         let (name, label) = (&from.name, source.label());
@@ -119,6 +118,7 @@ async fn plan(
         store::artifacts::add_owner(change, artifact, &id).await?;
     }
     let release = super::store_checked(change, caller, &app, release, &current).await?;
+    store::deployments::refuse_concurrent(change, &app).await?;
     let first_counts = if is_scaled {
         ProcessCounts::new()
     } else {

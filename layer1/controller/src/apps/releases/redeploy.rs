@@ -72,7 +72,6 @@ pub(crate) async fn redeploy(
         let text = format!("cannot redeploy {}: it is part of the platform", app.name);
         return Err(Error::invalid(text));
     }
-    store::deployments::refuse_concurrent(&change, &app).await?;
     super::hold_build_token(&change, &caller).await?;
     let current = super::current_or_empty(change.tx(), &app).await?;
     let deployment = match Kept::find(change.tx(), &app, &current).await? {

@@ -127,6 +127,7 @@ impl Run<'_> {
         let after = store::releases::find_any(change.tx(), after.as_str()).await?;
         edits::revert(&mut edit.release, &before, &after);
         let edited = edit.deploy(change, &Caller::platform(), &self.author()).await?;
+        store::deployments::set_owner(change, &edited.deployment, rollout::Owner::Resource).await?;
         self.operation.progress.deployment = edited.deployment.id;
         Ok(Next::Continue)
     }

@@ -351,6 +351,9 @@ async fn a_failed_copy_or_removal_changes_nothing() {
         assert_eq!(world.snapshot().await, before, "{kind}");
         assert_eq!(world.provider().databases().len(), 1, "{kind}");
     }
+    // The last deployment has restored the variables, and a newer change must not replace such a one.
+    let check = "DO $$ BEGIN ASSERT (SELECT owner FROM deployments ORDER BY created_at DESC LIMIT 1) = 'resource'; END $$";
+    cluster.sql(check).await;
 }
 
 #[tokio::test]

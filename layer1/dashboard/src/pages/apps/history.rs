@@ -103,12 +103,10 @@ impl History {
             (None, Some(new)) => {
                 author = &new.author;
                 commit = if is_new_code { meta("git.commit") } else { "" };
+                let message = new.commit_message().filter(|it| is_new_code && !it.is_empty());
                 match &build {
                     Some(build) => build_title(build),
-                    None if is_new_code && !meta("git.message").is_empty() => {
-                        meta("git.message").to_owned()
-                    }
-                    None => release::description(new),
+                    None => message.cloned().unwrap_or_else(|| release::description(new)),
                 }
             }
         };

@@ -101,6 +101,11 @@ async fn roll_back(
     fields: Fields,
 ) -> Result<Done> {
     let target = api.app_release_by(&app, &reference).await?;
+    let running = api.running_deployment(&app).await?.filter(|it| it.cancellation.is_none());
+    if running.and_then(|it| it.rollback).is_some_and(|it| it.target == target.number) {
+        let notice = format!("A rollback to {} is already in progress.", target.label());
+        return Ok(Done::notice(notice).go_to(app_path(&app, "/deployments")));
+    }
     let send = || api.roll_back(&app, &reference, fields.text("preview"));
     let (replaced, response) = release::replacing(&api, &app, Replacement::Rollback, send).await?;
     match response {

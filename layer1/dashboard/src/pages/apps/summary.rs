@@ -39,7 +39,7 @@ impl SourceSummary {
         let is_built = built.is_some();
         let source = built.or_else(|| remembered::attempted(builds.clone().next()?))?;
         let message = match source.is_deployed {
-            true => current.meta.get("git.message"),
+            true => current.commit_message(),
             false => builds.find(|build| build.commit == source.commit).map(|it| &it.message),
         };
         let git = remembered::git(&source);

@@ -54,7 +54,7 @@ fn code(old: &Release, new: &Release) -> Option<CodeChange> {
             return "no build".to_owned();
         }
         let build = description::build_name(&Release::default(), release);
-        let message = release.meta.get("git.message").map_or("", String::as_str);
+        let message = release.commit_message().map_or("", String::as_str);
         single_line(format!("{build} {message}").trim_end(), description::MAX_LENGTH)
     };
     let (before, after) = (name(old), name(new));
