@@ -289,7 +289,9 @@ async fn wait_for_others(
 }
 
 fn interruption(subject: &str, app: &str) -> String {
-    format!("{subject} continues\nhint: to stop it, run `flynn -a {app} deployment cancel`")
+    format!(
+        "interrupted, but {subject} continues\nhint: to stop it, run `flynn -a {app} deployment cancel`"
+    )
 }
 
 fn id_of(deployment: &Deployment) -> Result<&DeploymentId> {

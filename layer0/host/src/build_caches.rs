@@ -156,6 +156,23 @@ mod tests {
     }
 
     #[test]
+    fn caches_are_removed_when_other_files_fill_the_disk() {
+        let disk = tempfile::tempdir().unwrap();
+        let flags = rustix::mount::MountFlags::empty();
+        rustix::mount::mount("tmpfs", disk.path(), "tmpfs", flags, c"size=10m").unwrap();
+        let caches = disk.path().join(DIRECTORY);
+        fs::create_dir(&caches).unwrap();
+        fs::write(caches.join("app.img"), vec![1; 1 << 20]).unwrap();
+        let stays = [5 << 20, 9 << 20].map(|size| {
+            fs::write(disk.path().join("volume"), vec![1; size]).unwrap();
+            evict(&caches);
+            caches.join("app.img").exists()
+        });
+        rustix::mount::unmount(disk.path(), rustix::mount::UnmountFlags::DETACH).unwrap();
+        assert_eq!(stays, [true, false]);
+    }
+
+    #[test]
     fn only_builds_that_request_it_get_their_apps_cache() {
         let app = "11111111-1111-4111-8111-111111111111";
         let mut job = Job::new("host1-a".parse().unwrap());

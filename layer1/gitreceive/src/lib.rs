@@ -23,6 +23,7 @@ mod outage;
 mod packs;
 mod pipe;
 mod push_context;
+mod push_queue;
 mod receiver;
 mod record;
 mod repository;

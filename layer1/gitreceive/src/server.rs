@@ -1,7 +1,6 @@
 //! The server: what is checked in which order, how many may push at once, and who waits for whom.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
@@ -17,7 +16,6 @@ use kit_http::{Status, status_router};
 use kit_ids::AppId;
 use kit_shares::{Queue, Slot};
 use kit_tasks::{Running, Tasks};
-use parking_lot::Mutex;
 use tokio::net::TcpListener;
 use tokio::sync::{OwnedMutexGuard, mpsc};
 use tokio::time::timeout;
@@ -29,6 +27,8 @@ use crate::directories::Directories;
 use crate::lfs::Files;
 use crate::orphans::{self, Pushes};
 use crate::push_context::PushContext;
+use crate::push_queue::{self, PushLock, PushLocks};
+use crate::record::Record;
 use crate::repository::{Repositories, Repository, RepositoryError};
 use crate::request::{GitRequest, Operation, Refusal, Service};
 use crate::session::{self, Ending, Input, OUTPUT_BOUND, Output};
@@ -198,28 +198,78 @@ impl Server {
         headers: &HeaderMap,
         body: Body,
     ) -> Result<Response, Refusal> {
-        let claim = self.claim(&app, team, service).await?;
-        let repository = self.open(&app).await?;
+        let limits = self.0.config.limits;
         let is_gzip = headers.get(CONTENT_ENCODING).is_some_and(|value| value == "gzip");
-        let input = Input::open(body, is_gzip, self.0.config.limits).await;
-        let mut input = input.ok_or(Refusal::NotGzip)?;
-        let context = match service {
-            Service::UploadPack => None,
-            Service::ReceivePack => {
-                let capabilities = input.capabilities(self.0.config.limits.silence).await;
-                Some(self.push_context(&repository, requester, &capabilities))
-            }
-        };
+        // Decompressing takes memory, so it needs a slot. git does not compress pushes.
+        let early = if is_gzip { Some(self.claim(&app, team, service).await?) } else { None };
+        let mut input = Input::open(body, is_gzip, limits).await.ok_or(Refusal::NotGzip)?;
         let (output, pieces) = mpsc::channel(OUTPUT_BOUND);
+        let content_type = format!("application/x-{}-result", service.name());
+        let response = respond(&content_type, Body::from_stream(tokio_stream(pieces)));
+        let mut capabilities = None;
+        if service == Service::ReceivePack {
+            capabilities = Some(input.capabilities(limits.silence).await);
+            // Before a large push, git checks its credentials with an empty one.
+            if input.head() == b"0000" {
+                return Ok(response);
+            }
+        }
+        let has_messages = capabilities.as_ref().is_some_and(|it| it.contains("side-band"));
+        let lock = self.0.locks.get(&app).filter(|lock| has_messages && lock.try_lock().is_err());
+        let turn = match (early, lock) {
+            (Some(claim), _) => Ok((claim, self.open(&app).await?)),
+            (None, Some(lock)) => Err(lock),
+            (None, None) => Ok((self.claim(&app, team, service).await?, self.open(&app).await?)),
+        };
         let server = self.clone();
+        let team = team.to_owned();
         // The task's end, not the request's, is the end of a push: a client that goes away is noticed
         // in it, and what began comes to an orderly end although nobody listens any more.
         self.0.tasks.spawn("session", async move {
+            let turn = match turn {
+                Ok(turn) => Ok(turn),
+                Err(lock) => tokio::select! {
+                    turn = server.queue(lock, (&app, &team), &requester, &mut input, &output) => turn,
+                    () = output.closed() => return,
+                    () = server.0.tasks.stopping() => Err(Refusal::Internal),
+                },
+            };
+            let (_claim, repository) = match turn {
+                Ok(turn) => turn,
+                Err(refusal) => return push_queue::fail(&output, &refusal.text()).await,
+            };
+            let context = capabilities.map(|it| server.push_context(&repository, requester, &it));
             server.session(repository, context, input, &output, Transport::Http).await;
-            drop(claim);
         });
-        let body = Body::from_stream(tokio_stream(pieces));
-        Ok(respond(&format!("application/x-{}-result", service.name()), body))
+        Ok(response)
+    }
+
+    /// Waits until the app's other pushes have ended.
+    async fn queue(
+        &self,
+        lock: PushLock,
+        (app, team): (&AppId, &str),
+        requester: &Requester,
+        input: &mut Input,
+        output: &Output,
+    ) -> Result<(Claim, Repository), Refusal> {
+        let running = {
+            let _slot = self.slot(&self.0.read_slots, team).await?;
+            Record::read(&self.open(app).await?.git)
+        };
+        let controller = self.0.controller.on_behalf_of(requester);
+        let commands = push_queue::commands(input.head());
+        let deploys = commands.iter().any(|(_, update)| update.is_deployed() && !update.deletes());
+        let waiting = push_queue::wait(lock.lock_owned(), &controller, app, deploys, output);
+        let lock = timeout(self.0.config.limits.request, waiting).await;
+        let lock = lock.map_err(|_| Refusal::Busy)?;
+        let claim = Claim { _lock: Some(lock), _slot: self.slot(&self.0.push_slots, team).await? };
+        let repository = self.open(app).await?;
+        let refs = repository.git.refs().await.map_err(|error| internal("list refs", &error))?;
+        let mut reverted = running.map(|record| record.updates).unwrap_or_default();
+        reverted.retain(|update| update.finds_old_value_in(&refs));
+        push_queue::rebase_commands(input.head(), &reverted);
+        Ok((claim, repository))
     }
 
     /// Authorizes and starts a command of an SSH client. Returns the app's ID and git's output. `admit` decides
@@ -329,7 +379,8 @@ impl Server {
                 Ok(Claim { _lock: None, _slot: slot })
             }
             Service::ReceivePack => {
-                let lock = timeout(self.0.config.limits.queue, self.0.locks.wait(app)).await;
+                let lock = self.0.locks.get(app).ok_or(Refusal::Busy)?;
+                let lock = timeout(self.0.config.limits.queue, lock.lock_owned()).await;
                 let lock = lock.map_err(|_| Refusal::Busy)?;
                 let slot = self.slot(&self.0.push_slots, team).await?;
                 Ok(Claim { _lock: Some(lock), _slot: slot })
@@ -396,26 +447,6 @@ enum Transport {
 struct Claim {
     _lock: Option<OwnedMutexGuard<()>>,
     _slot: Slot,
-}
-
-/// One push at a time for each app.
-#[derive(Debug, Default)]
-struct PushLocks(Mutex<HashMap<AppId, Weak<tokio::sync::Mutex<()>>>>);
-
-impl PushLocks {
-    async fn wait(&self, app: &AppId) -> OwnedMutexGuard<()> {
-        let lock = {
-            let mut locks = self.0.lock();
-            locks.retain(|_, lock| lock.strong_count() > 0);
-            let known = locks.get(app).and_then(Weak::upgrade);
-            known.unwrap_or_else(|| {
-                let lock = Arc::default();
-                locks.insert(app.clone(), Arc::downgrade(&lock));
-                lock
-            })
-        };
-        lock.lock_owned().await
-    }
 }
 
 fn respond(content_type: &str, body: Body) -> Response {

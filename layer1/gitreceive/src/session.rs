@@ -141,6 +141,11 @@ impl Input {
         found
     }
 
+    /// What [`Self::capabilities`] has read.
+    pub(crate) fn head(&mut self) -> &mut [u8] {
+        &mut self.first
+    }
+
     /// The next bytes, none at the end.
     async fn next(&mut self) -> Result<Option<Vec<u8>>, &'static str> {
         if !self.first.is_empty() {

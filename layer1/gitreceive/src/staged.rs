@@ -133,8 +133,7 @@ fn link(
 async fn check_values(git: &Git, updates: &[Update]) -> Result<(), Refusal> {
     let refs = git.refs().await?;
     for update in updates {
-        let current = refs.iter().find(|(name, _)| *name == update.name).map(|(_, id)| id);
-        if current != (!update.creates()).then_some(&update.old) {
+        if !update.finds_old_value_in(&refs) {
             return Err(Refusal::Changed(update.short_name().to_owned()));
         }
     }

@@ -32,6 +32,12 @@ impl Update {
         is_null(&self.old)
     }
 
+    /// Whether the ref has its old value among these names and values.
+    pub(crate) fn finds_old_value_in(&self, refs: &[(String, String)]) -> bool {
+        let current = refs.iter().find(|(name, _)| *name == self.name).map(|(_, id)| id);
+        current == (!self.creates()).then_some(&self.old)
+    }
+
     pub(crate) fn is_deployed(&self) -> bool {
         DEPLOYED.contains(&self.name.as_str())
     }

@@ -141,10 +141,15 @@ impl Dependencies {
             self.recorded.iter().filter(|entry| entry.name == name).filter(is_mounted);
         let newest = mounted.clone().next()?;
         let found = mounted.find(|entry| entry.key == *key);
-        if found.is_none() && newest.key.platform != key.platform {
-            explain(build, "a runtime or the build image has changed");
-        } else if found.is_none() && newest.key.variables != key.variables {
-            explain(build, "a variable has changed");
+        if found.is_none() {
+            let reason = if newest.key.platform != key.platform {
+                "a runtime or the build image has changed"
+            } else if newest.key.variables != key.variables {
+                "a variable has changed"
+            } else {
+                "a manifest or lock file has changed, or unpinned versions are a day old"
+            };
+            explain(build, reason);
         }
         found.cloned()
     }
@@ -269,7 +274,7 @@ impl Install {
             }
         };
         let size = format_iec_size(layer.length);
-        layers.lines.push(format!("Dependencies ({name}) are a separate layer of {size}"));
+        layers.lines.push(format!("Including a layer of dependencies ({name}, {size})"));
         let meta = [(slug::META_DEPENDENCIES.to_owned(), name)].into();
         layers.slug.push(Layer { meta, ..layer });
         Ok(entry)

@@ -1,11 +1,13 @@
-//! `flynn deployment cancel` under load.
+//! Deployments that are canceled under load, or replaced by a push.
 
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Load, Platform, on_default_platform, until};
+use cluster_tests::{DOMAIN, Load, Platform, on_default_platform, on_platform, until};
 use controller_api::{Deployment, Job, JobState};
 use serde_json::json;
+
+use crate::examples::{Example, configure_git};
 
 const APP: &str = "canceled";
 const RATE: u32 = 100;
@@ -78,5 +80,38 @@ fn canceling_under_load_fails_no_request() {
         println!("{} requests, {:.0} per second", report.succeeded, report.rate());
         ensure!(report.failed.is_empty() && report.succeeded > RATE as usize, "{report:?}");
         flynn(&platform, &["delete", "-y"]).map(drop)
+    });
+}
+
+#[test]
+fn a_push_replaces_the_stuck_deployment_of_the_previous_one() {
+    on_platform("replacep1", async |platform| {
+        configure_git(&platform)?;
+        let app = Example::with_app_name(&platform, "procfile", APP)?;
+        app.push_files(&platform, &[("version", "1")])?;
+        std::fs::write(app.dir().join("Procfile"), "web: sleep 1000")?;
+        app.git(&platform, &["commit", "-q", "-a", "-m", "Never listen"])?;
+        let mut push = app.command(&platform, "git", &["push", "flynn", "main"]);
+        let stuck = push.stderr(Stdio::piped()).spawn()?;
+        until("the deployment has started", async || {
+            count(&platform, JobState::Starting).ok().flatten().is_some()
+        })
+        .await?;
+        // It is larger than git's buffer, so git sends it in chunks.
+        let large = String::from_iter((0..80_000).map(|_| kit_ids::AppId::random().to_string()));
+        let files = [("Procfile", "web: perl web.pl"), ("version", "3"), ("large", &large)];
+        let output = app.push_files(&platform, &files)?;
+        ensure!(
+            output.contains("Waiting for another push")
+                && output.contains("Canceled the deployment of v2"),
+            "{output}"
+        );
+        let stuck = stuck.wait_with_output()?;
+        let error = String::from_utf8_lossy(&stuck.stderr);
+        ensure!(!stuck.status.success() && error.contains("was replaced"), "{error}");
+        ensure!(app.flynn(&platform, &["run", "cat", "version"])? == "3");
+        let head = app.git(&platform, &["rev-parse", "HEAD"])?;
+        ensure!(app.git(&platform, &["ls-remote", "flynn", "main"])?.starts_with(head.trim()));
+        Ok(())
     });
 }
