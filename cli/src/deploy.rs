@@ -290,7 +290,7 @@ async fn wait_for_others(
 
 fn interruption(subject: &str, app: &str) -> String {
     format!(
-        "interrupted, but {subject} continues\nhint: to stop it, run `flynn -a {app} deployment cancel`"
+        "interrupted: {subject} continues\nhint: to stop it, run `flynn -a {app} deployment cancel`"
     )
 }
 
