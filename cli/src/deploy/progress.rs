@@ -32,18 +32,22 @@ impl<'a, 'b> Screen<'a, 'b> {
     }
 
     /// Shows the progress until `work` is done. That must print through this screen.
-    pub(crate) async fn show_during<T>(
+    pub(crate) fn show_during<T>(
         &self,
         controller: &Controller,
         app: &str,
         work: impl Future<Output = T>,
-    ) -> T {
-        if !self.context.borrow().is_terminal() {
-            return work.await;
-        }
-        tokio::select! {
-            result = work => result,
-            never = Box::pin(self.watch(controller, app)) => match never {},
+    ) -> impl Future<Output = T> {
+        // Otherwise every command's future would hold several copies of it.
+        let work = Box::pin(work);
+        async move {
+            if !self.context.borrow().is_terminal() {
+                return work.await;
+            }
+            tokio::select! {
+                result = work => result,
+                never = Box::pin(self.watch(controller, app)) => match never {},
+            }
         }
     }
 

@@ -104,6 +104,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("PUT", "/apps/{app}/jobs/{id}", Safe("it changes a record, which the scheduler corrects")),
     ("DELETE", "/apps/{app}/jobs/{id}", Destructive(kills)),
     ("POST", "/apps/{app}/restart", Destructive(|app| vec![(app.path("/restart"), json!({}))])),
+    ("POST", "/apps/{app}/deployments/{id}/cancel", Safe("it only returns to the current release")),
     (
         "PUT",
         "/apps/{app}/processes/{type}/check",
