@@ -7,7 +7,7 @@ use controller_api::{App, Architecture, ArchitectureMismatch, Artifact, Release,
 use kit_pg::GenericClient;
 
 use crate::apps::formations::scaling::{self, Kind};
-use crate::apps::releases;
+use crate::apps::release_lookup;
 use crate::error::{Error, Result};
 use crate::store::change::Change;
 use crate::store::desired::DesiredCounts;
@@ -37,7 +37,7 @@ pub(crate) async fn can_start(
     let Some(mismatch) = ArchitectureMismatch::find(&artifacts, Architecture::NATIVE) else {
         return Ok(true);
     };
-    if releases::current_or_empty(db, app).await?.artifacts == release.artifacts {
+    if release_lookup::current_or_empty(db, app).await?.artifacts == release.artifacts {
         return Ok(false);
     }
     Err(Error::invalid(mismatch.to_string()))
@@ -50,7 +50,8 @@ pub(crate) async fn move_counts(
     release: &Release,
     wanted: &DesiredCounts,
 ) -> Result<()> {
-    let (id, old) = (store::apps::id(app)?, releases::current_or_empty(change.tx(), app).await?);
+    let (id, old) =
+        (store::apps::id(app)?, release_lookup::current_or_empty(change.tx(), app).await?);
     let old_id = rows::text_of(old.id.as_ref()).unwrap_or_default();
     if let Some(formation) = store::formations::find(change.tx(), &id, &old_id).await? {
         let zero = scaling::to_zero(formation);

@@ -4,6 +4,8 @@
 //! a second request; the app's row goes last. The worker deletes its files in the blob store afterwards.
 //! Its volumes are kept like removed ones.
 
+pub(crate) mod servers;
+
 use axum::extract::Path;
 use controller_api::{App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion};
 use kit_ids::AppId;

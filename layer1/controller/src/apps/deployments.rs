@@ -5,80 +5,25 @@
 //! change them there, and the worker follows (`formations::scaling`).
 
 pub(crate) mod cancel;
+mod kept_builds;
+mod routed;
 
 use axum::extract::Path;
 use controller_api::{App, Deployment, DeploymentStatus, NewJob, ProcessCounts, Release};
 use kit_http::{ApiError, Json};
 use kit_ids::AppId;
 use kit_ids::DeploymentId;
-use serde::Deserialize;
-use serde_json::Value;
 
 use crate::apps::autoscaling::changes;
-use crate::apps::{architecture, fields, formations, protection, releases, sizes};
+use crate::apps::release_authorization::{Starter, authorize};
+use crate::apps::{architecture, cron, fields, formations, protection, sizes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
-use crate::request::check;
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::store::deployments::{EventDetail, announce, insert};
 use crate::store::queue::{self, Task};
 use crate::store::{self, desired, rows};
-
-/// What a request for a deployment holds besides the release.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Request {
-    /// The release that the new one is based on; empty when the app had none.
-    base: Option<String>,
-    /// Counts for an app without running jobs.
-    processes: Option<ProcessCounts>,
-    /// The token of the preview that the client has confirmed.
-    preview: Option<String>,
-}
-
-/// `POST /apps/A/deploy`
-pub(crate) async fn create(
-    controller: Controller,
-    caller: Caller,
-    Path(app): Path<String>,
-    author: releases::Author,
-    Json(body): Json<Value>,
-) -> Result<Json<Deployment>> {
-    let fields = check::object(body.clone())?;
-    check::counts(&fields, "processes")?;
-    let request: Request = check::read(fields)?;
-    let mut client = controller.client().await?;
-    let mut change = Change::begin(&mut client).await?;
-    let app = store::apps::find_id(change.tx(), &app).await?;
-    let app = store::apps::lock(&change, &app).await?;
-    let release = releases::named_in(&change, &caller, &app, body).await?;
-    let base = match &request.base {
-        Some(base) => {
-            let id = store::releases::resolve(change.tx(), &store::apps::id(&app)?, base).await;
-            Some(crate::error::optional(id)?.unwrap_or_else(|| base.clone()))
-        }
-        None => None,
-    };
-    refuse_outdated_base(&app, base.as_deref())?;
-    let plan = releases::rollback::Plan::new(change.tx(), &app, release).await?;
-    plan.refuse_stale(request.preview.as_deref())?;
-    let rollback = plan.record(&author);
-    let release = plan.prepare(&mut change, &caller, &app, &author).await?;
-    if rollback.is_some() {
-        architecture::check_release(change.tx(), &release).await?;
-    }
-    let requested = request.processes.unwrap_or_default();
-    let asleep = changes::asleep(&change, &store::apps::id(&app)?).await?;
-    let deployment =
-        Deployment { rollback, ..start(&mut change, &caller, &app, &release, requested).await? };
-    if deployment.rollback.is_some() {
-        store::deployments::set_rollback(&change, &deployment).await?;
-        changes::keep_stopped(&change, &asleep).await?;
-    }
-    change.commit().await?;
-    Ok(Json(Deployment { deploy_batch_size: None, ..deployment }))
-}
 
 /// Starts a deployment of a locked app, if the caller may run the release. `requested` are the counts for an app without running jobs.
 /// Another deployment is the last reason for a refusal, because clients then replace one that is stuck.
@@ -101,9 +46,9 @@ pub(crate) async fn start_after(
     requested: ProcessCounts,
     command: Option<NewJob>,
 ) -> Result<Deployment> {
-    let starter = releases::Starter::Caller(caller);
+    let starter = Starter::Caller(caller);
     fields::strategy(caller, app.strategy)?;
-    releases::authorize(change.tx(), starter, app, release).await?;
+    authorize(change.tx(), starter, app, release).await?;
     protection::scaling::check_release(change.tx(), app, release).await?;
     let memory = crate::apps::quotas::memory_of(change, &store::apps::id(app)?).await?;
     let (mut wanted, runs) = desired::of_app(change.tx(), app).await?;
@@ -118,11 +63,10 @@ pub(crate) async fn start_after(
         let current = app.release.as_ref().map(|id| id.as_str());
         sizes::active_formations(change.tx(), &store::apps::id(app)?, current).await?;
         if runs {
-            releases::routed::check_routed_types(change.tx(), app, release, &wanted.processes)
-                .await?;
+            routed::check_routed_types(change.tx(), app, release, &wanted.processes).await?;
         } else {
-            releases::rules::startable(release)?;
-            releases::kept::keep_first(change, app, release, &requested).await?;
+            formations::limits::startable(release)?;
+            kept_builds::keep_first(change, app, release, &requested).await?;
         }
         store::deployments::refuse_concurrent(change, app).await?;
         // The old release serves requests during the deployment, and again if it fails.
@@ -147,7 +91,7 @@ pub(crate) async fn start_after(
         // There are no jobs to start or stop.
         store::deployments::refuse_concurrent(change, app).await?;
         let (status, id) = (DeploymentStatus::Complete, store::apps::id(app)?);
-        releases::make_current(change, starter, app, release).await?;
+        make_current(change, starter, app, release).await?;
         desired::store(change, &id, &wanted).await?;
         if !can_start {
             Box::pin(architecture::move_counts(change, app, release, &wanted)).await?;
@@ -162,6 +106,19 @@ pub(crate) async fn start_after(
     };
     crate::apps::quotas::check_memory(change, &store::apps::id(app)?, memory).await?;
     Ok(deployment)
+}
+
+/// Makes a release the one that a locked app runs, with the schedules of its `app.json`.
+pub(crate) async fn make_current(
+    change: &mut Change<'_>,
+    starter: Starter<'_>,
+    app: &App,
+    release: &Release,
+) -> Result<()> {
+    authorize(change.tx(), starter, app, release).await?;
+    kept_builds::settle(change, app, release).await?;
+    store::releases::update_current(change, app, release).await?;
+    cron::app_json::apply(change, app, release).await
 }
 
 /// Has the worker run a job once, and returns the run's ID. Lists of runs show `name` as its command.
@@ -179,7 +136,7 @@ pub(crate) async fn queue_run(
         request: NewJob { time_limit: Some(timetable::DEFAULT_TIME_LIMIT), ..job },
         policy: controller_api::Concurrency::Allow,
         retries: 0,
-        start_by: super::cron::settings::start_by(store::schedules::now(change.tx()).await?),
+        start_by: cron::settings::start_by(store::schedules::now(change.tx()).await?),
         missed: None,
     };
     let run = store::runs::insert(change, &order).await?.ok_or(Error::NotFound)?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod architecture;
 pub(crate) mod artifacts;
+pub(crate) mod author;
 pub(crate) mod authorize;
 pub(crate) mod autoscaling;
 pub(crate) mod blob_storage;
@@ -13,27 +14,33 @@ pub(crate) mod deployments;
 pub(crate) mod domain;
 pub(crate) mod egress;
 pub(crate) mod encryption;
+pub(crate) mod env;
 pub(crate) mod events;
 pub(crate) mod fields;
 pub(crate) mod formations;
 pub(crate) mod groups;
 pub(crate) mod hold;
+pub(crate) mod host_call;
+pub(crate) mod import_export;
 pub(crate) mod info;
 pub(crate) mod jobs;
-pub(crate) mod moving;
 pub(crate) mod names;
+mod process_types;
 pub(crate) mod processes;
 pub(crate) mod protection;
 pub(crate) mod quotas;
 pub(crate) mod redact;
+pub(crate) mod release_authorization;
+pub(crate) mod release_lookup;
 pub(crate) mod releases;
 pub(crate) mod rename;
 pub(crate) mod resources;
 pub(crate) mod routes;
+pub(crate) mod services;
 pub(crate) mod sizes;
 pub(crate) mod status;
 mod team;
-pub(crate) mod transfer;
+pub(crate) mod team_move;
 pub(crate) mod variables;
 pub(crate) mod volumes;
 
@@ -47,8 +54,7 @@ use kit_http::{ApiError, ErrorCode, Json};
 use kit_pg::GenericClient;
 use serde_json::Value;
 
-use crate::apps::releases::{namespace, services};
-
+use crate::apps::services::namespace;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;

@@ -3,7 +3,7 @@
 
 use controller_api::{Artifact, ExpandedFormation, Job, NewSchedule, Release, Run};
 
-use crate::apps::artifacts::layers::BLOBSTORE;
+use crate::store::artifacts::BLOBSTORE;
 use crate::store::encryption::columns::{
     ARTIFACT_MANIFEST, JOB_ARGS, RELEASE_ENV, RELEASE_META, RELEASE_PROCESSES, RUN_COMMAND,
     SCHEDULE_SETTINGS,

@@ -12,8 +12,8 @@ use axum::extract::Path;
 use controller_api::{App, AppRename, EventType, NewName, Route, RouteSummary};
 use kit_http::Json;
 
-use crate::apps::releases::{namespace, services};
 use crate::apps::routes;
+use crate::apps::services::{self, namespace};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;

@@ -246,7 +246,7 @@ pub mod schemas {
 }
 
 pub mod service_namespace {
-    pub use crate::apps::releases::namespace::contains;
+    pub use crate::apps::services::namespace::contains;
 }
 
 pub mod sizes {

@@ -73,7 +73,7 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     controller.tasks().spawn_until_stop("builds", builds);
     let forges = crate::integrations::forges::sync::keep_syncing(controller.clone());
     controller.tasks().spawn_until_stop("forges", after_release(pool(), forges));
-    let servers = crate::apps::resources::servers::keep_tidy(controller.clone());
+    let servers = crate::apps::deletion::servers::keep_tidy(controller.clone());
     controller.tasks().spawn_until_stop("database servers", Box::pin(servers));
     let deletions = retention::keep_deleting(controller.clone());
     controller.tasks().spawn_until_stop("retention", deletions);

@@ -15,6 +15,8 @@ use super::{
 };
 use crate::error::Result;
 
+/// The only store whose files are checked and deleted, with the cluster's key. Images elsewhere belong to others.
+pub(crate) const BLOBSTORE: &str = "http://blobstore.discoverd";
 /// Metadata of a slug: the layers with the dependencies that its build installed, as JSON.
 pub(crate) const META_DEPENDENCIES: &str = "slugbuilder.dependencies";
 

@@ -185,7 +185,7 @@ pub(crate) async fn lock_shared(change: &Change<'_>, id: &str) -> Result<Release
     find(change.tx(), id).await
 }
 
-/// Stores which release an app runs. Call `apps::releases::make_current`, which also applies its schedules.
+/// Stores which release an app runs. Call `apps::deployments::make_current`, which also applies its schedules.
 pub(crate) async fn update_current(
     change: &mut Change<'_>,
     app: &App,

@@ -4,10 +4,10 @@ use controller_api::ReleaseDeletion;
 use kit_http::{ApiError, Request};
 
 use super::Worker;
-use crate::apps::artifacts::layers::BLOBSTORE;
 use crate::apps::releases;
 use crate::error::{Error, Result};
 use crate::store;
+use crate::store::artifacts::BLOBSTORE;
 use crate::store::change::Change;
 use crate::store::queue::Claim;
 

@@ -17,10 +17,9 @@ use kit_http::{ApiError, ClientError, Request};
 use crate::config::Config;
 use crate::error::{Error, Result};
 use crate::store;
+use crate::store::artifacts::BLOBSTORE;
 use crate::store::change::Change;
 
-/// The only store whose files are checked and deleted, with the cluster's key. Images elsewhere belong to others.
-pub(crate) const BLOBSTORE: &str = "http://blobstore.discoverd";
 /// How long the files of a deleted image stay.
 pub(crate) const DELETION_DELAY: Duration = Duration::from_secs(3600);
 /// How long the blob store may take for one file.

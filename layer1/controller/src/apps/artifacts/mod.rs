@@ -62,8 +62,10 @@ pub(crate) async fn create(
     }
     if artifact.kind == Some(ArtifactType::Flynn) && artifact.manifest.is_none() {
         // Only the blob store gets the cluster's key.
-        let is_stored =
-            artifact.uri.strip_prefix(layers::BLOBSTORE).is_some_and(|path| path.starts_with('/'));
+        let is_stored = artifact
+            .uri
+            .strip_prefix(store::artifacts::BLOBSTORE)
+            .is_some_and(|path| path.starts_with('/'));
         let http = if is_stored {
             layers::client_for(controller.config())?
         } else {

@@ -11,7 +11,7 @@ use controller_api::{
 };
 use kit_http::Json;
 
-use crate::apps::processes;
+use crate::apps::process_types;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::request::JsonBody;
@@ -89,9 +89,9 @@ async fn check(change: &Change<'_>, app: &App, name: &str, policy: &ScalingPolic
         Some(id) => store::releases::find_any(change.tx(), id.as_str()).await?,
         None => controller_api::Release::default(),
     };
-    let definition = release.processes.get(name).filter(|_| processes::is_long_running(name));
+    let definition = release.processes.get(name).filter(|_| process_types::is_long_running(name));
     let definition =
-        definition.ok_or_else(|| processes::unknown("process type", name, &release))?;
+        definition.ok_or_else(|| process_types::unknown("process type", name, &release))?;
     if uses_requests(policy) && definition.services().next().is_none() {
         return Err(Error::invalid(format!(
             "{name} has no port, so it gets no requests: it cannot sleep, and can be autoscaled only by CPU"

@@ -1,7 +1,6 @@
 //! The servers of a replicated database: their condition, and requests of operators. These routes need no database,
 //! because they matter most while there is none.
 
-pub(crate) mod backups;
 pub(crate) mod clients;
 mod empty;
 pub(crate) mod servers;
@@ -19,6 +18,9 @@ use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::request::JsonBody;
 use crate::state::Controller;
+
+/// The process type that serves the provider's API.
+pub(crate) const API_PROCESS: &str = "web";
 
 pub(crate) use self::servers::{api_of, persistent_id};
 

@@ -9,7 +9,7 @@ use kit_ids::DeploymentId;
 use kit_pg::GenericClient;
 use rollout::{CancelReason, DeploymentPhase};
 
-use crate::apps::releases::Author;
+use crate::apps::author::Author;
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::request::JsonBody;

@@ -2,6 +2,7 @@
 //! requests (`scaling`) and scaling policies (`apps::autoscaling`).
 
 pub(crate) mod checks;
+pub(crate) mod limits;
 pub(crate) mod scaling;
 mod stream;
 
@@ -15,7 +16,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::apps::variables::write_only::Delivery;
-use crate::apps::{redact, releases};
+use crate::apps::{redact, release_lookup};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::request::{check, pages};
@@ -36,9 +37,9 @@ pub(crate) async fn put(
         check::read(body)?;
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
-    let release = releases::find_for(&client, &caller, &app, &release).await?;
+    let release = release_lookup::find_for(&client, &caller, &app, &release).await?;
     deployable(&release)?;
-    releases::rules::startable(&release)?;
+    limits::startable(&release)?;
     let none = || release.processes.keys().map(|kind| (kind.clone(), 0)).collect();
     let processes = processes.unwrap_or_else(none);
     let request = ScaleRequest::pending(Some(processes.clone()), tags.clone());
@@ -166,7 +167,7 @@ async fn deliver(
 fn seen_by(caller: &Caller, mut formation: ExpandedFormation) -> ExpandedFormation {
     let is_own =
         formation.app.as_ref().zip(formation.release.as_ref()).is_some_and(|(app, release)| {
-            caller.can(app, Role::Deployer) && releases::belongs_to(release, app)
+            caller.can(app, Role::Deployer) && release_lookup::belongs_to(release, app)
         });
     if !is_own && !caller.is_cluster_admin() {
         redact::formation(&mut formation);

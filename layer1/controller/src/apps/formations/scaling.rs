@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::apps::autoscaling::changes;
 use crate::apps::protection::scaling as protection;
-use crate::apps::{fields, formations, releases, sizes};
+use crate::apps::{fields, formations, release_authorization, release_lookup, sizes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -51,7 +51,7 @@ pub(crate) async fn put(
     fields::scale_request(&caller, &request)?;
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
-    let release = releases::find_for(&client, &caller, &app, &release).await?;
+    let release = release_lookup::find_for(&client, &caller, &app, &release).await?;
     match request.state {
         Some(ScaleState::Pending) => {
             submit(controller.hosts(), &mut client, &caller, &app, &release, request, Kind::Scale)
@@ -102,8 +102,13 @@ pub(crate) async fn submit(
     // The restore itself registers the continuous backup, with a count of zero.
     let starts = request.wanted_processes().into_iter().flatten().any(|(_, count)| *count > 0);
     if starts {
-        releases::authorize(change.tx(), releases::Starter::Caller(caller), &locked, release)
-            .await?;
+        release_authorization::authorize(
+            change.tx(),
+            release_authorization::Starter::Caller(caller),
+            &locked,
+            release,
+        )
+        .await?;
     }
     if starts || !locked.is_system() {
         crate::apps::hold::refuse_for(change.tx(), &locked, "scale").await?;

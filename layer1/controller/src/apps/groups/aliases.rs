@@ -1,10 +1,7 @@
-//! Changes and validates the host aliases of a release.
+//! Changes the host aliases of a release.
 
 use axum::extract::Path;
-use controller_api::{
-    HostAliasesChange, MAX_HOST_ALIASES, Release, ReleaseChange, check_variable_name, host_aliases,
-    short_name,
-};
+use controller_api::{HostAliasesChange, Release, ReleaseChange, host_aliases};
 use kit_http::Json;
 
 use super::membership;
@@ -64,21 +61,4 @@ fn check_variable(release: &Release, variable: &str) -> Result<()> {
         "the app has no variable {variable:?} with a host name, an address, HOST:PORT or a URL: set it with \
          `flynn env set` first"
     )))
-}
-
-/// Refuses invalid aliases, and too many, unless the current release already has them.
-pub(crate) fn check(release: &Release, current: &Release) -> Result<()> {
-    let (aliases, before) = (host_aliases::all(release), host_aliases::all(current));
-    if aliases.len() > MAX_HOST_ALIASES.max(before.len()) {
-        return Err(Error::invalid(format!(
-            "a release can have at most {MAX_HOST_ALIASES} host aliases, got {}",
-            aliases.len()
-        )));
-    }
-    for (name, variable) in aliases.iter().filter(|(name, it)| before.get(*name) != Some(*it)) {
-        let invalid = |why: String| Error::invalid(format!("cannot add a host alias: {why}"));
-        short_name(name).map_err(|error| invalid(error.to_string()))?;
-        check_variable_name(variable).map_err(invalid)?;
-    }
-    Ok(())
 }

@@ -19,7 +19,7 @@ use tokio::io::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::apps::jobs::host_call::{NotStarted, add, from_host};
+use crate::apps::host_call::{NotStarted, add, from_host};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::Controller;

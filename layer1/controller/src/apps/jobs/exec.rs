@@ -19,8 +19,8 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep};
 
 use super::attached::Attached;
-use super::host_call::{NotStarted, from_host};
-use crate::apps::releases;
+use crate::apps::host_call::{NotStarted, from_host};
+use crate::apps::release_lookup;
 use crate::apps::volumes::files::find_host;
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -177,7 +177,7 @@ async fn find_on_host(
     if let Some(release) = job.release.as_ref().filter(|_| !caller.is_cluster_admin()) {
         let release =
             store::releases::find_any(&controller.client().await?, release.as_str()).await?;
-        if !releases::belongs_to(&release, app) {
+        if !release_lookup::belongs_to(&release, app) {
             caller.require_cluster_admin("entering a job that runs another app's release")?;
         }
     }
@@ -196,7 +196,7 @@ async fn start_with_volume(
 ) -> Result<Attached> {
     let client = controller.client().await?;
     let (app_id, release) =
-        (store::apps::id(app)?, releases::current_or_empty(&client, app).await?);
+        (store::apps::id(app)?, release_lookup::current_or_empty(&client, app).await?);
     let own = store::volumes::persistent(&client, Some(&app_id)).await?;
     let peers = store::volumes::shared::peers(&client, &app_id).await?;
     let shared = store::volumes::shared_of(&client, &peers).await?;

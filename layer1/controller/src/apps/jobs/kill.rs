@@ -6,7 +6,7 @@ use axum::extract::Path;
 use controller_api::Job;
 use kit_http::ApiError;
 
-use super::host_call::from_host;
+use crate::apps::host_call::from_host;
 use crate::apps::protection;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;

@@ -5,11 +5,11 @@ pub(crate) mod completion;
 pub(crate) mod exec;
 pub(crate) mod fencing;
 pub(crate) mod host_caches;
-pub(crate) mod host_call;
 pub(crate) mod kill;
 pub(crate) mod log;
 pub(crate) mod original_client;
 pub(crate) mod run;
+pub(crate) mod shared_volumes;
 
 use axum::extract::Path;
 use axum::response::Response;

@@ -15,11 +15,11 @@ use kit_pg::GenericClient;
 use kit_units::{Bytes, Millicpu};
 use serde_json::Value;
 
+use crate::apps::host_call::{NotStarted, add, from_host};
 use crate::apps::jobs::attached::{Attached, LocalClient};
-use crate::apps::jobs::host_caches;
-use crate::apps::jobs::host_call::{NotStarted, add, from_host};
-use crate::apps::releases::Starter;
-use crate::apps::{fields, quotas, releases, sizes, variables, volumes};
+use crate::apps::jobs::{host_caches, shared_volumes};
+use crate::apps::release_authorization::Starter;
+use crate::apps::{fields, quotas, release_authorization, release_lookup, sizes, variables};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -40,7 +40,7 @@ pub(crate) async fn run(
     });
     let switching = upgrade.then(|| accept_upgrade(&mut request, host_api::UPGRADE_PROTOCOL));
     let Json(mut body) = Json::<Value>::from_request(request, &()).await?;
-    releases::resolve_member(&controller, &app, &mut body).await?;
+    release_lookup::resolve_member(&controller, &app, &mut body).await?;
     let new_job = read(body)?;
     let spec = JobSpec::find(&controller, &caller, &app, new_job).await?;
     let (job, attached) = place(&controller, &spec, switching.is_some()).await?;
@@ -75,7 +75,7 @@ async fn place(
 ) -> Result<(host_api::Job, Option<Attached>)> {
     let mut hosts = controller.hosts().candidates().await?;
     let volumes =
-        volumes::claim::for_one_off(controller.pool(), controller.hosts(), spec, &mut hosts)
+        shared_volumes::for_one_off(controller.pool(), controller.hosts(), spec, &mut hosts)
             .await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
@@ -161,7 +161,7 @@ impl JobSpec {
         artifacts: Vec<Artifact>,
         request: NewJob,
     ) -> Result<Self> {
-        releases::authorize(db, starter, &app, &release).await?;
+        release_authorization::authorize(db, starter, &app, &release).await?;
         let values = variables::write_only::for_job(db, &app, &release, &request).await?;
         Ok(Self { app, release, artifacts, request, values })
     }
@@ -208,13 +208,13 @@ impl JobSpec {
 
     /// What the app's deployers may run of a release: all of their own, and the image of a database's.
     async fn usable_part(db: &impl GenericClient, app: &App, release: Release) -> Result<Release> {
-        if releases::belongs_to(&release, app) {
+        if release_lookup::belongs_to(&release, app) {
             return Ok(release);
         }
         let owner = release.app_id.as_ref().map_or("", |id| id.as_str());
         let owner = optional(store::apps::find(db, owner).await)?;
-        owner.filter(releases::has_console_image).ok_or(Error::NotFound)?;
-        Ok(releases::image_only(release))
+        owner.filter(release_lookup::has_console_image).ok_or(Error::NotFound)?;
+        Ok(release_lookup::image_only(release))
     }
 
     pub(crate) async fn artifacts(

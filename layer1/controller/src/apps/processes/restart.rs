@@ -11,6 +11,7 @@ use controller_api::{
 use kit_http::{ApiError, Json};
 
 use crate::apps::autoscaling::changes;
+use crate::apps::process_types;
 use crate::error::{Error, Result, optional};
 use crate::request::JsonBody;
 use crate::state::Controller;
@@ -106,7 +107,7 @@ fn no_target(target: &str, job: Option<&Job>, release: &Release, running: &[Job]
             Error::invalid(format!("unknown job {target:?}: expected one of {siblings}"))
         }
         None if !target.is_empty() && !release.processes.contains_key(target) => {
-            super::unknown("process type or job", target, release)
+            process_types::unknown("process type or job", target, release)
         }
         Some(_) | None => nothing_runs(target),
     }

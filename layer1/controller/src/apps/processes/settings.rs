@@ -8,6 +8,7 @@ use controller_api::{
 };
 use kit_http::Json;
 
+use crate::apps::process_types;
 use crate::apps::releases::Author;
 use crate::apps::releases::edit::Edit;
 use crate::apps::{redact, releases};
@@ -33,7 +34,7 @@ pub(crate) async fn list(
     if !caller.can(&app, Role::Deployer) {
         redact::release(&mut release);
     }
-    let types = release.processes.iter().filter(|(name, _)| super::is_long_running(name));
+    let types = release.processes.iter().filter(|(name, _)| process_types::is_long_running(name));
     let settings = types.map(|(name, process)| ProcessSettings {
         process_type: name.clone(),
         check: process.check().cloned(),
@@ -174,8 +175,10 @@ async fn edit_settings(
         let text = format!("cannot change {name} of {}: it is part of the platform", edit.app.name);
         return Err(Error::invalid(text));
     }
-    let process = edit.release.processes.get_mut(&name).filter(|_| super::is_long_running(&name));
-    let process = process.ok_or_else(|| super::unknown("process type", &name, &edit.base))?;
+    let process =
+        edit.release.processes.get_mut(&name).filter(|_| process_types::is_long_running(&name));
+    let process =
+        process.ok_or_else(|| process_types::unknown("process type", &name, &edit.base))?;
     let mut run = edit.base.run_settings(&name);
     set(&edit.app, process, &mut run)?;
     edit.release.set_run_settings(&name, &run);

@@ -1,6 +1,7 @@
 //! Keeps the databases and volumes that system apps use.
 
-use controller_api::{App, Resource};
+use controller_api::{App, OperationKind, OperationStatus, Resource};
+use kit_http::ApiError;
 use kit_ids::{AppId, VolumeId};
 use kit_pg::GenericClient;
 
@@ -29,7 +30,7 @@ pub(crate) async fn check_resource_overwrite(
     db: &impl GenericClient,
     resource: &Resource,
 ) -> Result<()> {
-    crate::apps::resources::moves::refuse_during(db, resource).await?;
+    refuse_during_move(db, resource).await?;
     for (app, _) in store::resources::users(db, &resource.external_id).await? {
         let app = store::apps::find(db, app.as_str()).await?;
         if app.is_system() {
@@ -104,4 +105,16 @@ fn volume_in_use(app: &App, volume: &str) -> Error {
          `flynn-host drain` and `flynn-host forget`",
         app.name
     ))
+}
+
+/// Fails while a resource is being moved, because a change of the source would be lost.
+pub(crate) async fn refuse_during_move(db: &impl GenericClient, resource: &Resource) -> Result<()> {
+    let id = store::rows::texts(resource.id.as_slice());
+    match store::operations::latest_of(db, &id).await? {
+        Some(it) if it.kind == OperationKind::Move && it.status == OperationStatus::Running => {
+            let text = "a database is being moved: try again when `flynn resource operations` shows that it has finished";
+            Err(ApiError::conflict(text).into())
+        }
+        Some(_) | None => Ok(()),
+    }
 }

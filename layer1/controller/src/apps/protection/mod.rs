@@ -15,7 +15,7 @@ use controller_api::{
     META_SYSTEM_APP, META_SYSTEM_CONFINED, META_SYSTEM_CRITICAL, Strategy,
 };
 
-use crate::apps::resources::engines::API_PROCESS;
+use crate::apps::databases::API_PROCESS;
 use crate::error::{Error, Result};
 
 /// The platform's apps, with the process types that need at least one job.

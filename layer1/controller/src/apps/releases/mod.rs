@@ -1,25 +1,21 @@
 //! Releases, which never change, and the current release of each app.
 
-mod author;
-mod authorization;
 pub(crate) mod changes;
 pub(crate) mod copied_files;
 pub(crate) mod deletion;
+pub(crate) mod deploy;
 pub(crate) mod description;
 pub(crate) mod edit;
 pub(crate) mod files;
 pub(crate) mod from_build;
 pub(crate) mod kept;
-pub(crate) mod namespace;
-mod port;
+pub(super) mod port;
 pub(crate) mod promotion;
 pub(crate) mod redeploy;
 pub(crate) mod rollback;
-pub(crate) mod routed;
 pub(crate) mod rules;
 mod run_settings;
-pub(crate) mod services;
-mod variable_names;
+pub(super) mod variable_names;
 
 use axum::extract::Path;
 use axum::response::Response;
@@ -29,13 +25,15 @@ use controller_api::{
 use futures_util::TryStreamExt as _;
 use kit_http::{Json, Query};
 use kit_ids::AppId;
-use kit_pg::GenericClient;
 use serde::Deserialize;
 use serde_json::Value;
 
-pub(crate) use self::author::Author;
-pub(crate) use self::authorization::{Starter, authorize};
-use crate::apps::{cron, protection, redact, variables, volumes};
+pub(crate) use crate::apps::author::Author;
+pub(crate) use crate::apps::deployments::make_current;
+pub(crate) use crate::apps::release_authorization::{Starter, authorize};
+pub(crate) use crate::apps::release_lookup::{belongs_to, current_or_empty};
+use crate::apps::release_lookup::{find_for, has_console_image, image_only};
+use crate::apps::{protection, redact, services, variables, volumes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -112,17 +110,10 @@ pub(crate) async fn create_described(
     let current = current_or_empty(change.tx(), &app).await?;
     run_settings::complete(&app, &mut release, &current);
     complete(change, id, &mut release).await?;
-    release.author = author.name_for(&current, &release);
+    release.author =
+        author.name_for(&release, description::new_commit(&current, &release).is_some());
     release.description = description.unwrap_or_else(|| description::describe(&current, &release));
     store_checked(change, caller, &app, release, &current).await
-}
-
-/// The app's current release, or an empty one.
-pub(crate) async fn current_or_empty(db: &impl GenericClient, app: &App) -> Result<Release> {
-    match &app.release {
-        Some(id) => store::releases::find_any(db, id.as_str()).await,
-        None => Ok(Release::default()),
-    }
 }
 
 /// Adds what a new release has implicitly: the values of references, default limits, and the volumes of returning process types.
@@ -211,38 +202,6 @@ fn seen_by(role: Option<Role>, mut release: Release) -> Release {
     release
 }
 
-/// The release that a request below an app refers to, by number or ID. Only cluster admins can name another app's.
-pub(crate) async fn find_for(
-    db: &impl GenericClient,
-    caller: &Caller,
-    app: &AppId,
-    reference: &str,
-) -> Result<Release> {
-    let release = store::releases::find_in(db, app, reference).await?;
-    if caller.is_cluster_admin()
-        || belongs_to(&release, &store::apps::find(db, app.as_str()).await?)
-    {
-        return Ok(release);
-    }
-    Err(Error::NotFound)
-}
-
-/// Whether it is one of the app's releases, or another app's that a cluster admin has made its current one.
-pub(crate) fn belongs_to(release: &Release, app: &App) -> bool {
-    release.app_id == app.id || release.id == app.release
-}
-
-/// Whether the app runs database servers. Their image has the client programs, which any app may run.
-pub(crate) fn has_console_image(app: &App) -> bool {
-    app.database_process().is_some() || (app.is_system() && app.name == "postgres")
-}
-
-/// What other apps get of a release with a console image.
-pub(crate) fn image_only(release: Release) -> Release {
-    let Release { id, app_id, artifacts, artifact, .. } = release;
-    Release { id, app_id, artifacts, artifact, ..Release::default() }
-}
-
 /// `GET /apps/A/releases/:id`: by ID or number.
 pub(crate) async fn get_of_app(
     controller: Controller,
@@ -325,19 +284,6 @@ pub(crate) async fn set_current(
     Ok(Json(release))
 }
 
-/// Makes a release the one that a locked app runs, with the schedules of its `app.json`.
-pub(crate) async fn make_current(
-    change: &mut Change<'_>,
-    starter: Starter<'_>,
-    app: &App,
-    release: &Release,
-) -> Result<()> {
-    authorize(change.tx(), starter, app, release).await?;
-    kept::settle(change, app, release).await?;
-    store::releases::update_current(change, app, release).await?;
-    cron::app_json::apply(change, app, release).await
-}
-
 /// The release that a body of the form `{"id": …}` names, locked against deletion until the transaction ends.
 pub(crate) async fn named_in(
     change: &Change<'_>,
@@ -369,22 +315,6 @@ async fn hold_build_token(change: &Change<'_>, caller: &Caller) -> Result<()> {
         && !store::builds::hold_token(change, &token.id).await?
     {
         return Err(kit_http::ApiError::unauthorized("the token was revoked").into());
-    }
-    Ok(())
-}
-
-/// Replaces a release number in the member `release` of a body with the release's ID.
-pub(crate) async fn resolve_member(
-    controller: &Controller,
-    app: &str,
-    body: &mut Value,
-) -> Result<()> {
-    if let Some(Value::String(reference)) = body.get_mut("release")
-        && controller_api::parse_release_number(reference).is_some()
-    {
-        let client = controller.client().await?;
-        let app = store::apps::find_id(&client, app).await?;
-        *reference = store::releases::resolve(&client, &app, reference).await?;
     }
     Ok(())
 }

@@ -33,7 +33,7 @@ pub(super) async fn follow(
 }
 
 /// The warning for a new `PORT` that has no effect.
-pub(super) fn warning(base: &Release, release: &Release) -> Option<String> {
+pub(crate) fn warning(base: &Release, release: &Release) -> Option<String> {
     let text = stated_port(release).filter(|text| stated_port(base) != Some(text))?;
     if release.is_slug() {
         return Some("PORT has no effect with buildpacks: Flynn sets it for each job".to_owned());

@@ -21,7 +21,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Author, description};
-use crate::apps::{deployments, fields};
+use crate::apps::{deployments, fields, services};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -187,7 +187,7 @@ pub(super) async fn avoid_taken_services(
         let usual = service_name(&app.name, name);
         if process.service != usual
             || store::services::is_named(change.tx(), id.as_str(), &usual).await?
-            || super::services::other_owner(change, caller, app, &usual).await?.is_none()
+            || services::other_owner(change, caller, app, &usual).await?.is_none()
         {
             continue;
         }

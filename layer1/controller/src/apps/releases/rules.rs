@@ -1,10 +1,11 @@
-//! Checks of a release before it is stored, and before the first jobs of an app start.
+//! Checks of a release before it is stored.
 
-use std::collections::BTreeMap;
+use controller_api::{
+    App, MAX_HOST_ALIASES, Release, check_variable_name, host_aliases, short_name,
+};
 
-use controller_api::{App, ProcessType, Release, limits_too_low};
-
-use crate::apps::releases::{namespace, services};
+use crate::apps::formations::limits;
+use crate::apps::services::{self, namespace};
 use crate::apps::{cron, fields, sizes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -30,7 +31,7 @@ pub(crate) async fn check(
     super::run_settings::check(release, current)?;
     super::run_settings::refuse_during_update(change, release, current).await?;
     Box::pin(crate::apps::variables::write_only::check(change.tx(), app, release)).await?;
-    crate::apps::groups::aliases::check(release, current)?;
+    check_aliases(release, current)?;
     if !caller.is_cluster_admin() {
         let id = store::apps::id(app)?;
         for artifact in &release.artifacts {
@@ -40,35 +41,26 @@ pub(crate) async fn check(
         }
     }
     for (process_type, process) in &release.processes {
-        limits(process_type, process, app.release.as_ref().map(|_| &current.processes))?;
+        limits::check(process_type, process, app.release.as_ref().map(|_| &current.processes))?;
     }
     namespace::check_release(change, caller, app, release, current).await?;
     cron::app_json::check(change, release, current).await?;
     services::claim(change, caller, app, release).await
 }
 
-/// Refuses a release of which no job could start. It can be stored nevertheless, since it may never be scaled up.
-pub(crate) fn startable(release: &Release) -> Result<()> {
-    let nothing = BTreeMap::new();
-    release.processes.iter().try_for_each(|(name, process)| limits(name, process, Some(&nothing)))
-}
-
-/// `current` is what the app runs, if it runs anything.
-fn limits(
-    process_type: &str,
-    process: &ProcessType,
-    current: Option<&BTreeMap<String, ProcessType>>,
-) -> Result<()> {
-    let before = current.and_then(|types| types.get(process_type));
-    let is_new = |kind| {
-        before.is_none_or(|before| before.resources.get(kind) != process.resources.get(kind))
-    };
-    let mut low = limits_too_low(&process.resources);
-    match low.find(|low| is_new(low.kind) && (low.limit < 1 || current.is_some())) {
-        Some(low) => {
-            let what = format!("of type {process_type:?} could not start: {low}");
-            Err(Error::field("processes", what))
-        }
-        None => Ok(()),
+/// Refuses invalid aliases, and too many, unless the current release already has them.
+fn check_aliases(release: &Release, current: &Release) -> Result<()> {
+    let (aliases, before) = (host_aliases::all(release), host_aliases::all(current));
+    if aliases.len() > MAX_HOST_ALIASES.max(before.len()) {
+        return Err(Error::invalid(format!(
+            "a release can have at most {MAX_HOST_ALIASES} host aliases, got {}",
+            aliases.len()
+        )));
     }
+    for (name, variable) in aliases.iter().filter(|(name, it)| before.get(*name) != Some(*it)) {
+        let invalid = |why: String| Error::invalid(format!("cannot add a host alias: {why}"));
+        short_name(name).map_err(|error| invalid(error.to_string()))?;
+        check_variable_name(variable).map_err(invalid)?;
+    }
+    Ok(())
 }

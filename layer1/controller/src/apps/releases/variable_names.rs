@@ -10,7 +10,7 @@ use crate::error::{Error, Result};
 use crate::store;
 
 /// Refuses an invalid name unless one of the app's releases has it. `current` is empty if the app has no release.
-pub(super) async fn check(
+pub(crate) async fn check(
     db: &impl GenericClient,
     app: &AppId,
     release: &Release,

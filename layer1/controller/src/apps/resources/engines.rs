@@ -15,6 +15,7 @@ use kit_pg::GenericClient;
 use tokio::time::Instant;
 
 use super::provisioning::{self, forwarded};
+use crate::apps::databases::API_PROCESS;
 use crate::apps::formations::scaling::{self, Kind};
 use crate::apps::protection;
 use crate::error::{Error, Result};
@@ -24,8 +25,6 @@ use crate::store;
 use crate::store::change::Change;
 use crate::store::scale_requests::ScaleOrigin;
 
-/// The process type that serves the provider's API.
-pub(crate) const API_PROCESS: &str = "web";
 /// The provider whose server exists only for amd64.
 const AMD64_ONLY: &str = "mongodb";
 /// With fewer hosts, a database has one server.
@@ -172,7 +171,7 @@ pub(super) async fn server_count(controller: &impl Backends) -> Result<u32> {
     Ok(if controller.hosts().count().await? >= REPLICATED as usize { REPLICATED } else { 1 })
 }
 
-pub(super) async fn is_started(controller: &impl Backends, app: &App) -> Result<bool> {
+pub(crate) async fn is_started(controller: &impl Backends, app: &App) -> Result<bool> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let (app, counts) = lock_counts(&change, app).await?;

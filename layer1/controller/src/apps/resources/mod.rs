@@ -1,6 +1,7 @@
 //! Resources, which providers created, and the apps that use them.
 
 pub(crate) mod activity;
+pub(crate) mod backups;
 pub(crate) mod copies;
 pub(crate) mod dumps;
 pub(crate) mod engines;
@@ -416,7 +417,7 @@ async fn check_attached(
 pub(crate) async fn check_providers_of(controller: &Controller, app: &AppId) -> Result<()> {
     let found = store::resources::of_app(&controller.client().await?, app).await?;
     for resource in &found {
-        moves::refuse_during(&controller.client().await?, resource).await?;
+        protection::data::refuse_during_move(&controller.client().await?, resource).await?;
     }
     for resource in found.iter().filter(|resource| resource.apps.len() == 1) {
         let provider = resource.provider.as_ref().map_or("", |id| id.as_str());

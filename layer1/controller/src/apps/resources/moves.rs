@@ -2,11 +2,7 @@
 //! `worker::operation::moves` carries it out.
 
 use controller_api::resource_variables::Vars;
-use controller_api::{
-    App, DatabaseEngine, OperationKind, OperationRequest, OperationStatus, Release, Resource,
-    resource_alias,
-};
-use kit_http::ApiError;
+use controller_api::{App, DatabaseEngine, OperationRequest, Release, Resource, resource_alias};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
@@ -54,18 +50,6 @@ pub(super) async fn check(
         }
     }
     Ok(())
-}
-
-/// Fails while a resource is being moved, because a change of the source would be lost.
-pub(crate) async fn refuse_during(db: &impl GenericClient, resource: &Resource) -> Result<()> {
-    let id = store::rows::texts(resource.id.as_slice());
-    match store::operations::latest_of(db, &id).await? {
-        Some(it) if it.kind == OperationKind::Move && it.status == OperationStatus::Running => {
-            let text = "a database is being moved: try again when `flynn resource operations` shows that it has finished";
-            Err(ApiError::conflict(text).into())
-        }
-        Some(_) | None => Ok(()),
-    }
 }
 
 /// What a move changes in the variables that refer to a database.

@@ -16,8 +16,8 @@ use serde_json::json;
 
 use super::rights::{self, Need};
 use super::{copies, provider_id};
-use crate::apps::databases::backups;
 use crate::apps::releases::{self, Author};
+use crate::apps::resources::backups;
 use crate::apps::{hold, protection};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;

@@ -244,7 +244,7 @@ async fn insert(
 /// A renamed app's services keep their names, but clients derive them from the current name.
 async fn keep_service(change: &Change<'_>, app: &AppId, route: &mut Route) -> Result<()> {
     let app = store::apps::find(change.tx(), app.as_str()).await?;
-    crate::apps::releases::services::keep_name(change.tx(), &app, &mut route.service).await
+    crate::apps::services::keep_name(change.tx(), &app, &mut route.service).await
 }
 
 /// Deletes all routes of an app and its maintenance page, and returns the routes.

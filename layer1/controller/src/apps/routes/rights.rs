@@ -8,7 +8,7 @@ use kit_pg::GenericClient;
 use router_api::{RouteRefusal, TCP_PORTS};
 
 use super::domains::{self, ClusterDomain};
-use crate::apps::releases::services;
+use crate::apps::services;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::state::Controller;

@@ -8,29 +8,27 @@ use std::collections::BTreeMap;
 
 use axum::extract::Path;
 use controller_api::{
-    ClaimedVolumes, EventType, MAX_SHARED_VOLUMES, META_APP, Partition, Release, Volume,
-    VolumeClaim, VolumeReq, VolumeState, VolumeType,
+    ClaimedVolumes, EventType, MAX_SHARED_VOLUMES, META_APP, Release, Volume, VolumeClaim,
+    VolumeReq, VolumeState, VolumeType,
 };
-use host_api::{VolumeBinding, VolumeInfo};
+use host_api::VolumeInfo;
 use kit_http::{ApiError, ErrorCode, Json};
 use kit_ids::{AppId, HostId, VolumeId};
 use kit_pg::Pool;
-use placement::Candidate;
 
 use super::inventory::{Inventory, single_host};
 use super::requests::not_in_group;
-use crate::apps::jobs::host_call::from_host;
-use crate::apps::jobs::run::JobSpec;
-use crate::apps::releases;
+use crate::apps::host_call::from_host;
+use crate::apps::release_lookup;
 use crate::error::{Error, Result};
 use crate::request::JsonBody;
 use crate::state::Controller;
-use crate::state::hosts::{Host, Hosts};
+use crate::state::hosts::Hosts;
 use crate::store;
 use crate::store::change::{Change, Op};
 
 /// Requests for volumes, each with its process type.
-type Requests<'a> = Vec<(&'a str, &'a VolumeReq)>;
+pub(crate) type Requests<'a> = Vec<(&'a str, &'a VolumeReq)>;
 
 /// `POST /apps/A/volumes/claim`
 pub(crate) async fn for_scheduler(
@@ -52,89 +50,8 @@ pub(crate) async fn for_scheduler(
     owner.finish("volume claim", work).await.map(Json)
 }
 
-/// The shared volumes of a one-off job. If it has any, only their host remains in `candidates`.
-pub(crate) async fn for_one_off(
-    pool: &Pool,
-    hosts: &Hosts,
-    spec: &JobSpec,
-    candidates: &mut BTreeMap<HostId, (Host, Candidate)>,
-) -> Result<Vec<VolumeBinding>> {
-    let requests = one_off_requests(spec);
-    if requests.is_empty() {
-        return Ok(Vec::new());
-    }
-    let proposed = propose_host(pool, hosts, spec, candidates).await?;
-    let (host, bindings) = bindings_on(pool, hosts, spec, &proposed).await?;
-    candidates.retain(|id, _| *id == host);
-    if candidates.is_empty() {
-        return Err(unavailable(&host));
-    }
-    Ok(bindings)
-}
-
-/// The host that a one-off job must run on, which is `proposed` unless its volumes are elsewhere, and its volumes.
-pub(crate) async fn bindings_on(
-    pool: &Pool,
-    hosts: &Hosts,
-    spec: &JobSpec,
-    proposed: &HostId,
-) -> Result<(HostId, Vec<VolumeBinding>)> {
-    let (requests, app) = (one_off_requests(spec), store::apps::id(&spec.app)?);
-    if requests.is_empty() {
-        return Ok((proposed.clone(), Vec::new()));
-    }
-    let claimed = claim(pool, hosts, (&app, &spec.release), &requests, proposed).await?;
-    let bindings = requests.iter().map(|(_, request)| {
-        Ok(request.binding(claimed.volumes.get(&request.path).ok_or(Error::NotFound)?, true))
-    });
-    let bindings = bindings.collect::<Result<_>>()?;
-    Ok((claimed.host, bindings))
-}
-
-/// A job that runs the app's own image gets the shared volumes of the process type that it names, or if that has
-/// none, those of all types. At a path with different volumes, `web` takes precedence, and then the order of names.
-fn one_off_requests(JobSpec { app, release, request, .. }: &JobSpec) -> Requests<'_> {
-    let is_of_app = releases::belongs_to(release, app)
-        && request.artifacts.is_empty()
-        && matches!(request.partition, None | Some(Partition::User));
-    let mut all: Requests<'_> = release.shared_volumes().filter(|_| is_of_app).collect();
-    let mut named = [&request.mounts_from, &request.process_type].into_iter();
-    if let Some(named) = named.find(|named| all.iter().any(|(kind, _)| kind == named)) {
-        all.retain(|(kind, _)| kind == named);
-    }
-    all.sort_by_key(|(kind, _)| *kind != "web");
-    let mut by_path = BTreeMap::<&str, (&str, &VolumeReq)>::new();
-    for (kind, volume) in all.into_iter().filter(|(_, it)| !(request.data && it.path == "/data")) {
-        let chosen = by_path.entry(&volume.path).or_insert((kind, volume));
-        if chosen.1.read_only && (&chosen.1.app, &chosen.1.name) == (&volume.app, &volume.name) {
-            *chosen = (kind, volume);
-        }
-    }
-    by_path.into_values().collect()
-}
-
-/// The best host for new volumes. It has the tags of the process types, whose jobs will have to run there too.
-async fn propose_host(
-    pool: &Pool,
-    hosts: &Hosts,
-    spec: &JobSpec,
-    candidates: &BTreeMap<HostId, (Host, Candidate)>,
-) -> Result<HostId> {
-    let (wanted, _) = store::desired::of_app(&pool.client().await?, &spec.app).await?;
-    let tags = spec.release.shared_volumes().filter_map(|(kind, _)| wanted.tags.get(kind));
-    let tagged = hosts.with_tags(&tags.flat_map(Clone::clone).collect()).await?;
-    let mut suitable: BTreeMap<HostId, Candidate> =
-        candidates.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
-    if suitable.keys().any(|id| tagged.contains(&id.to_string())) {
-        suitable.retain(|id, _| tagged.contains(&id.to_string()));
-    }
-    // If no host has capacity, the job is refused later, with the reason of the volumes' host.
-    let best = placement::choose(&suitable, &spec.process()?).ok();
-    best.or_else(|| suitable.into_keys().next()).ok_or(Error::NotFound)
-}
-
 /// Finds or creates the shared volumes among `requests`.
-async fn claim(
+pub(crate) async fn claim(
     pool: &Pool,
     hosts: &Hosts,
     (app, release): (&AppId, &Release),
@@ -157,7 +74,9 @@ async fn claim(
             if missing(&inventory, request) {
                 // A one-off job or a formation can have a release that was replaced.
                 let in_use = store::apps::find(change.tx(), app.as_str()).await?;
-                if release.number < releases::current_or_empty(change.tx(), &in_use).await?.number {
+                if release.number
+                    < release_lookup::current_or_empty(change.tx(), &in_use).await?.number
+                {
                     super::removal::refuse_removed(change.tx(), app, &[*request]).await?;
                 }
                 let volume = reserve(&change, &inventory, release, request.1, &host).await?;
@@ -215,7 +134,7 @@ async fn reserve(
     }
     // The size may be stated only by another process type, or only by the owner.
     let owning = store::apps::find(change.tx(), owner.as_str()).await?;
-    let owning = releases::current_or_empty(change.tx(), &owning).await?;
+    let owning = release_lookup::current_or_empty(change.tx(), &owning).await?;
     let here = release.shared_volumes().filter(|(_, other)| other.app == request.app);
     let there =
         owning.shared_volumes().filter(|(_, it)| it.app.is_empty() && *owner != inventory.app);
@@ -262,7 +181,7 @@ async fn create(pool: &Pool, hosts: &Hosts, id: &VolumeId, volume: &Volume) -> R
     Ok(change.commit().await?)
 }
 
-fn unavailable(host: &HostId) -> Error {
+pub(crate) fn unavailable(host: &HostId) -> Error {
     let text = format!("the job's shared volumes are on host {host}, which is unavailable");
     ApiError::service_unavailable(text).into()
 }

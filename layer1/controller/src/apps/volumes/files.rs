@@ -128,7 +128,8 @@ pub(crate) async fn import(
     }
     let client = controller.client().await?;
     let app = user_app(&client, &app).await?;
-    let release = crate::apps::releases::find_for(&client, &caller, &app, &new.release).await?;
+    let release =
+        crate::apps::release_lookup::find_for(&client, &caller, &app, &new.release).await?;
     if release.app_id.as_ref() != Some(&app) {
         return Err(Error::field("release", "must be a release of this app"));
     }

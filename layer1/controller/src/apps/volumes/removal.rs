@@ -13,7 +13,7 @@ use serde::Deserialize;
 
 use super::inventory::Inventory;
 use super::moves::sealed::unseal;
-use crate::apps::releases;
+use crate::apps::release_lookup;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::Controller;
@@ -208,7 +208,7 @@ pub(super) async fn refuse_removed(
 ) -> Result<()> {
     let inventory = Inventory::read(db, app).await?;
     let current = store::apps::find(db, app.as_str()).await?;
-    let current = releases::current_or_empty(db, &current).await?;
+    let current = release_lookup::current_or_empty(db, &current).await?;
     for &(kind, request) in requests {
         // The current release may have requested a new volume on purpose, which no job has needed yet.
         let exists = current.processes.get(kind).is_some_and(|it| it.volumes.contains(request))

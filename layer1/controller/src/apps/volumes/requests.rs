@@ -8,7 +8,7 @@ use kit_ids::AppId;
 use kit_pg::GenericClient;
 
 use super::inventory::Inventory;
-use crate::apps::releases;
+use crate::apps::release_lookup;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
@@ -22,7 +22,7 @@ pub(crate) async fn complete(change: &Change<'_>, id: &AppId, release: &mut Rele
     }
     let db = change.tx();
     let current =
-        releases::current_or_empty(db, &store::apps::find(db, id.as_str()).await?).await?;
+        release_lookup::current_or_empty(db, &store::apps::find(db, id.as_str()).await?).await?;
     let shared = store::volumes::shared_of(db, std::slice::from_ref(id)).await?;
     for (kind, process) in &mut release.processes {
         for request in &mut process.volumes {
@@ -222,7 +222,7 @@ pub(crate) async fn check_offered(
             continue;
         }
         let owner = store::apps::find(db, &request.app).await?;
-        let theirs = releases::current_or_empty(db, &owner).await?;
+        let theirs = release_lookup::current_or_empty(db, &owner).await?;
         if !theirs.shared_volumes().any(|(_, it)| it.app.is_empty() && it.name == request.name) {
             return Err(Error::invalid(format!(
                 "{0} has no shared volume {1}: list its volumes with `flynn -a {0} volume`",

@@ -11,7 +11,7 @@ use kit_ids::AppId;
 use kit_units::format_size;
 
 use super::files::find_host;
-use crate::apps::jobs::host_call::from_host;
+use crate::apps::host_call::from_host;
 use crate::error::{Error, Result, optional};
 use crate::request::JsonBody;
 use crate::state::Controller;

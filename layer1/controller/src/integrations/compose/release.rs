@@ -146,7 +146,7 @@ impl NewRelease<'_> {
         self.complete_volumes(process)?;
         release.default_restart_after(current);
         let release = releases::create_in(change, caller, &member.id, release, author).await?;
-        releases::rules::startable(&release)?;
+        crate::apps::formations::limits::startable(&release)?;
         Ok(release)
     }
 

@@ -9,8 +9,8 @@ use kit_pg::GenericClient;
 
 use super::project::{Member, Members};
 use super::release::PROCESS_TYPE;
-use crate::apps::releases::services;
 use crate::apps::routes::managing;
+use crate::apps::services;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::Controller;

@@ -11,8 +11,9 @@ use controller_api::{
 use kit_http::ApiError;
 use kit_pg::GenericClient;
 
-use crate::apps::releases::{self, Author, services};
+use crate::apps::releases::{self, Author};
 use crate::apps::routes;
+use crate::apps::services;
 use crate::error::Result;
 use crate::identity::auth::Caller;
 use crate::request::check;

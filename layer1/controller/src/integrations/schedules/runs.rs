@@ -9,6 +9,7 @@ use timetable::{DEFAULT_TIME_LIMIT, MAX_ACTIVE};
 use super::{job, output};
 use crate::apps::cron::settings;
 use crate::apps::jobs::run::{self as one_off, JobSpec};
+use crate::apps::release_lookup;
 use crate::apps::releases;
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -119,7 +120,7 @@ pub(crate) async fn create(
     Path(app): Path<String>,
     Json(mut body): Json<Value>,
 ) -> Result<Json<Run>> {
-    releases::resolve_member(&controller, &app, &mut body).await?;
+    release_lookup::resolve_member(&controller, &app, &mut body).await?;
     let Retries { retries } = check::read(check::object(body.clone())?)?;
     let (request, retries) = (one_off::read(body)?, retries.unwrap_or(0));
     timetable::check_limits(None, retries).map_err(|error| Error::invalid(error.to_string()))?;

@@ -4,8 +4,9 @@ use controller_api as api;
 use controller_api::Role::{Admin, Viewer};
 
 use super::row::{Row, delete, get, patch, post};
-use crate::apps::databases::{self, backups};
+use crate::apps::resources::backups;
 use crate::apps::resources::servers::endpoints;
+use crate::apps::{databases, deletion};
 use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 use crate::request::Decoding;
 use crate::server::admission::Work;
@@ -30,7 +31,7 @@ pub(super) fn rows() -> Vec<Row> {
         delete(
             "/database-servers/{name}",
             Authenticated,
-            endpoints::delete,
+            deletion::servers::delete,
             "Delete a team's server",
         )
         .note("It must have no resources. The removed databases that it keeps are destroyed.")

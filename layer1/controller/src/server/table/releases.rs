@@ -6,7 +6,7 @@ use controller_api::Role::{Deployer, Viewer};
 use super::bodies;
 use super::row::{Row, delete, get, patch, post, put};
 use crate::apps::releases::{self, changes, deletion, files, promotion};
-use crate::apps::{artifacts, deployments};
+use crate::apps::{artifacts, deployments, env};
 use crate::identity::auth::Rule::{App, Authenticated, Build};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
@@ -55,7 +55,7 @@ pub(super) fn rows() -> Vec<Row> {
             deletion::collect,
             "Queue the deletion of old releases",
         ),
-        patch("/apps/{app}/env", App(Deployer), changes::env, "Change variables")
+        patch("/apps/{app}/env", App(Deployer), env::patch, "Change variables")
             .note(DEPLOYS)
             .takes::<api::EnvChange>()
             .limit(BodyLimit::LARGE)
@@ -75,7 +75,7 @@ pub(super) fn rows() -> Vec<Row> {
             .note(DEPLOYS)
             .takes::<api::VolumesChange>()
             .returns::<api::ReleaseChange>(),
-        post("/apps/{app}/deploy", App(Deployer), deployments::create, "Deploy a release")
+        post("/apps/{app}/deploy", App(Deployer), releases::deploy::create, "Deploy a release")
             .note("A rollback keeps the current variables of databases, in a new release if they differ.")
             .takes::<bodies::NewDeployment>()
             .limit(BodyLimit::LARGE)

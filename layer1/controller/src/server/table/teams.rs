@@ -5,7 +5,7 @@ use controller_api::Role::{Admin, Viewer};
 
 use super::bodies;
 use super::row::{Row, delete, get, post, put};
-use crate::apps::moving;
+use crate::apps::team_move;
 use crate::identity::accounts::{grants, teams};
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 
@@ -39,7 +39,7 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<api::Grant>(),
         delete(access, App(Admin), grants::delete_on_app, "Remove a role on an app")
             .returns::<api::RemovedRole>(),
-        put("/apps/{app}/team", App(Admin), moving::put, "Move an app to another team")
+        put("/apps/{app}/team", App(Admin), team_move::put, "Move an app to another team")
             .checks(Admin, "both teams")
             .takes::<api::AppMove>()
             .returns::<api::MovedApp>(),

@@ -4,23 +4,23 @@ use controller_api as api;
 use controller_api::Role::{Deployer, Viewer};
 
 use super::row::{Row, get, post};
-use crate::apps::transfer::{self, download, upload};
+use crate::apps::import_export::{self, download, upload};
 use crate::identity::auth::Rule::App;
 use crate::request::body_limit::BodyLimit;
 
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        get("/apps/{app}/role", App(Viewer), transfer::role, "Get the caller's role on an app")
+        get("/apps/{app}/role", App(Viewer), import_export::role, "Get the caller's role on an app")
             .returns::<api::AppRole>(),
         get(
             "/apps/{app}/database-tools/{servers}",
             App(Deployer),
-            transfer::database_tools,
+            import_export::database_tools,
             "Get the release with a database's client tools",
         )
         .note("`servers` is the app of the database servers. The release has only its ID and artifacts.")
         .returns::<api::Release>(),
-        get("/apps/{app}/run-image", App(Deployer), transfer::run_image, "Get the image for slugs")
+        get("/apps/{app}/run-image", App(Deployer), import_export::run_image, "Get the image for slugs")
             .returns::<api::RunImage>(),
         get(
             "/apps/{app}/artifacts/{id}/layers/{layer}",

@@ -7,7 +7,7 @@ use kit_http::{ClientError, encode_component};
 
 use super::call::{CallError, Effect};
 use super::{Failure, Next, RETRIES, Run, Step};
-use crate::apps::databases::backups;
+use crate::apps::resources::backups;
 use crate::apps::resources::{dumps, relay, servers};
 use crate::error::Error;
 use crate::identity::auth::Caller;

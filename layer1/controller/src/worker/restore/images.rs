@@ -15,8 +15,8 @@ use kit_http::{ClientError, Request};
 use super::archive::{self, Archive};
 use super::dump::Dump;
 use super::{Run, Step, temporary};
-use crate::apps::artifacts::layers::BLOBSTORE;
 use crate::apps::releases::deletion::layer_description;
+use crate::store::artifacts::BLOBSTORE;
 use crate::worker::operation::Failure;
 
 /// The contents that were in the database, and those that were in a bucket. Both are in the binary format of `COPY`.

@@ -9,8 +9,9 @@ use controller_api::{
 use kit_ids::AppId;
 
 use super::switch::Switch;
-use crate::apps::releases::{self, Starter, services};
+use crate::apps::releases::{self, Starter};
 use crate::apps::resources::passwords::Replacement;
+use crate::apps::services;
 use crate::apps::variables;
 use crate::error::{Error, Result};
 use crate::store;

@@ -6,7 +6,7 @@ use controller_api::{RestoreSetting, Route, RouteKind, RouteSummary};
 use kit_ids::AppId;
 
 use super::switch::Switch;
-use crate::apps::releases::services;
+use crate::apps::services;
 use crate::error::{Result, optional};
 use crate::integrations::compose::routes::try_add;
 use crate::store;

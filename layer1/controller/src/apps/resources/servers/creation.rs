@@ -8,8 +8,8 @@ use kit_http::PROXY_VARIABLES;
 use kit_pg::GenericClient;
 
 use super::size::{self, DISK_VARIABLE, Size};
+use crate::apps::databases::API_PROCESS;
 use crate::apps::releases::{self, Author, Starter};
-use crate::apps::resources::engines::API_PROCESS;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::state::Backends;

@@ -1,7 +1,5 @@
 //! The endpoints below `/database-servers`. A team has no role on its servers' apps, so these are its only access.
 
-use std::time::Duration;
-
 use axum::extract::Path;
 use controller_api::{
     App, META_DATABASE_REPLICAS, Role, ScaleRequest, TeamServer, TeamServerChange,
@@ -177,31 +175,6 @@ pub(crate) async fn start(
     describe(&client, &store::apps::find(&client, &name).await?).await.map(Json)
 }
 
-/// `DELETE /database-servers/:name`
-pub(crate) async fn delete(
-    controller: Controller,
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<()> {
-    let client = controller.client().await?;
-    let server = find_own(&client, &caller, &name).await?;
-    if !server.database_provider().is_some_and(has_own_providers) {
-        return Err(Error::invalid(
-            "a Redis server is deleted with its resource: use `flynn resource remove`",
-        ));
-    }
-    if store::team_servers::is_awaited(&client, &store::apps::id(&server)?, Duration::ZERO).await? {
-        let text = "an operation may be creating or moving a database on this server: try again when it has finished";
-        return Err(ApiError::conflict(text).into());
-    }
-    drop(client);
-    let work = {
-        let controller = controller.clone();
-        async move { super::delete(&controller, &server).await }
-    };
-    controller.finish("delete database server", work).await
-}
-
 /// The servers of the caller's teams, and those that have a database of the caller's apps.
 async fn visible(db: &impl GenericClient, caller: &Caller) -> Result<Vec<App>> {
     let used = store::team_servers::used_by(db, caller.visible(db).await?.ids()).await?;
@@ -219,7 +192,7 @@ async fn find(db: &impl GenericClient, caller: &Caller, name: &str) -> Result<Ap
 }
 
 /// A server that the caller may change.
-async fn find_own(db: &impl GenericClient, caller: &Caller, name: &str) -> Result<App> {
+pub(crate) async fn find_own(db: &impl GenericClient, caller: &Caller, name: &str) -> Result<App> {
     let server = find(db, caller, name).await?;
     if caller.rights.role_on_team(server.team_name()) < Some(Role::Admin) {
         let error = ApiError::forbidden("this requires the role admin on the server's team");

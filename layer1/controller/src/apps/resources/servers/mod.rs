@@ -4,10 +4,9 @@
 //! server is addressed as a [`Provider`] with its own URL. The team may control both processes, and nothing that they
 //! return is trusted. A provider without a template has no such servers, and creates all resources itself.
 
-mod cleanup;
 pub(crate) mod creation;
 pub(crate) mod endpoints;
-mod names;
+pub(crate) mod names;
 mod options;
 pub(crate) mod removed;
 mod selection;
@@ -23,7 +22,6 @@ use kit_http::{ApiError, ErrorCode};
 use kit_pg::GenericClient;
 use serde_json::Value;
 
-pub(crate) use self::cleanup::{delete, keep_tidy};
 pub(crate) use self::names::{behind_alias, publish};
 pub(crate) use self::options::{check_options, configure, options_like};
 pub(crate) use self::selection::{select, select_former};
@@ -105,7 +103,7 @@ pub(crate) fn add_name(config: &mut Value, server: Option<&str>) {
 }
 
 /// Whether this provider's servers each run a provider. Redis has one provider, which creates a server per resource.
-fn has_own_providers(provider: &str) -> bool {
+pub(crate) fn has_own_providers(provider: &str) -> bool {
     provider != DatabaseEngine::REDIS.provider
 }
 

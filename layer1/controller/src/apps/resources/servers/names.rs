@@ -42,7 +42,7 @@ pub(crate) async fn publish(controller: &impl Backends, resource: &Resource) -> 
 }
 
 /// Publishes the name of the resource with this ID, or all names.
-pub(super) async fn repair(controller: &impl Backends, resource: Option<&str>) -> Result<()> {
+pub(crate) async fn repair(controller: &impl Backends, resource: Option<&str>) -> Result<()> {
     let Some(discoverd) = controller.hosts().discoverd() else { return Ok(()) };
     let mut all = store::team_servers::placed(&controller.client().await?, resource).await?;
     all.retain(|it| has_own_providers(&it.provider));
@@ -90,7 +90,7 @@ async fn point(
 }
 
 /// Deletes the names of removed resources.
-pub(super) async fn delete_unused(controller: &impl Backends) -> Result<()> {
+pub(crate) async fn delete_unused(controller: &impl Backends) -> Result<()> {
     let removed = store::team_servers::removed(&controller.client().await?, REMOVAL_PERIOD).await?;
     for Placed { provider, external_id, .. } in removed {
         if has_own_providers(&provider) {
@@ -100,7 +100,7 @@ pub(super) async fn delete_unused(controller: &impl Backends) -> Result<()> {
     Ok(())
 }
 
-pub(super) async fn delete_service(controller: &impl Backends, name: &str) -> Result<()> {
+pub(crate) async fn delete_service(controller: &impl Backends, name: &str) -> Result<()> {
     let Some(discoverd) = controller.hosts().discoverd() else { return Ok(()) };
     match discoverd.remove_service(name).await {
         Err(error) if !error.is_not_found() => Err(unavailable(&error)),

@@ -7,7 +7,7 @@ use kit_http::ApiError;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
-use crate::apps::releases;
+use crate::apps::release_lookup;
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::volumes::shared;
@@ -92,7 +92,7 @@ impl Related {
             return Err(ApiError::conflict(format!("{} {problem}", other.label())).into());
         }
         let app = store::apps::find(db, id.as_str()).await?;
-        let release = releases::current_or_empty(db, &app).await?;
+        let release = release_lookup::current_or_empty(db, &app).await?;
         let process = release.processes.get(&volume.job_type);
         let problem = if process.is_some_and(|it| it.omni) {
             "its process type runs on every host, each with its own volume"

@@ -6,7 +6,7 @@ use controller_api::Volume;
 use kit_http::ApiError;
 use tokio::time::Instant;
 
-use crate::apps::jobs::host_call::from_host;
+use crate::apps::host_call::from_host;
 use crate::apps::volumes::files::find_host;
 use crate::error::{Error, Result, optional};
 use crate::state::Controller;

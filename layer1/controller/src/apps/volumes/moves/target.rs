@@ -9,7 +9,7 @@ use kit_ids::HostId;
 use kit_units::Bytes;
 
 use super::related::Related;
-use crate::apps::jobs::host_call::from_host;
+use crate::apps::host_call::from_host;
 use crate::error::{Error, Result};
 use crate::state::hosts::{Host, Hosts};
 

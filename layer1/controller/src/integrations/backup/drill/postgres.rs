@@ -13,8 +13,8 @@ use kit_ids::JobId;
 use serde::Deserialize;
 
 use super::{DrillError, Report, Result, chunks};
+use crate::apps::host_call::NotStarted;
 use crate::apps::jobs::attached::Attached;
-use crate::apps::jobs::host_call::NotStarted;
 use crate::apps::jobs::run::JobSpec;
 use crate::apps::releases::Starter;
 use crate::integrations::backup::archive::DATABASE;

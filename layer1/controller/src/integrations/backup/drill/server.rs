@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::resources::{RENEWAL_INTERVAL, restore};
 use super::{DrillError, Result};
+use crate::apps::deletion;
 use crate::apps::resources::provisioning;
 use crate::apps::resources::servers::creation::{self, NewServer};
 use crate::apps::resources::servers::size::{self, Size};
@@ -68,7 +69,7 @@ pub(super) async fn load(
         loaded = Box::pin(fill(controller, &scratch, locale, has_read_only_login, dump)) => loaded,
         never = keep_chosen(controller, &scratch) => match never {},
     };
-    if let Err(error) = Box::pin(servers::delete(controller, &scratch.app)).await {
+    if let Err(error) = Box::pin(deletion::servers::delete_empty(controller, &scratch.app)).await {
         loaded.iter_mut().for_each(|warnings| {
             warnings.push(format!("its scratch server is removed later: {}", error.message()));
         });

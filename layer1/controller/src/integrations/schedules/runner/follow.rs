@@ -13,7 +13,7 @@ use timetable::{DEFAULT_TIME_LIMIT, START_WINDOW};
 use super::Runner;
 use super::due::UNAVAILABLE;
 use super::start::{Sent, build, send};
-use crate::apps::volumes::claim;
+use crate::apps::jobs::shared_volumes;
 use crate::error::{Error, Result};
 use crate::integrations::backup;
 use crate::integrations::schedules::{job, output};
@@ -81,7 +81,7 @@ async fn resend(runner: &Runner, claimed: &mut Claimed, host: &Host, id: JobId) 
         let spec = job::spec(&runner.pool.client().await?, claimed).await?;
         let mut job = build(&spec, id, host).await?;
         let (at, volumes) =
-            claim::bindings_on(&runner.pool, &runner.hosts, &spec, &host.id).await?;
+            shared_volumes::bindings_on(&runner.pool, &runner.hosts, &spec, &host.id).await?;
         if at != host.id {
             return Err(Error::invalid(format!("its shared volumes are now on host {at}")));
         }

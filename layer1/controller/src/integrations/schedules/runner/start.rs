@@ -16,8 +16,8 @@ use timetable::{Admission, Policy};
 use super::due::UNAVAILABLE;
 use super::{LEASE, Runner};
 use crate::apps::jobs::run::JobSpec;
+use crate::apps::jobs::shared_volumes;
 use crate::apps::quotas;
-use crate::apps::volumes::claim;
 use crate::error::{Error, Result};
 use crate::integrations::backup;
 use crate::integrations::schedules::job;
@@ -93,7 +93,8 @@ async fn place(runner: &Runner, claimed: &mut Claimed) -> Result<()> {
     if spec.app.is_system() {
         backup::job::keep_hosts_with_space(&mut hosts).await;
     }
-    let volumes = claim::for_one_off(&runner.pool, &runner.hosts, &spec, &mut hosts).await?;
+    let volumes =
+        shared_volumes::for_one_off(&runner.pool, &runner.hosts, &spec, &mut hosts).await?;
     let mut candidates =
         hosts.iter().map(|(id, (_, candidate))| (id.clone(), candidate.clone())).collect();
     let mut refusal = None;

@@ -4,6 +4,8 @@
 //!
 //! A renamed app keeps its services. Clients derive service names from the current name, so those are translated.
 
+pub(crate) mod namespace;
+
 use std::collections::BTreeMap;
 
 use controller_api::{App, ProcessType, Release, free_service_name, service_name};
@@ -12,14 +14,13 @@ use kit_ids::AppId;
 use kit_pg::GenericClient;
 use serde_json::json;
 
-use super::namespace;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
 
 /// The process type that a default route points to.
-pub(super) const WEB: &str = "web";
+const WEB: &str = "web";
 
 /// Claims the services that a new release names for its app.
 ///

@@ -7,7 +7,6 @@ use controller_api::{AUTHOR_HEADER, Release};
 use http::request::Parts;
 use percent_encoding::percent_decode;
 
-use super::description::new_commit;
 use crate::identity::auth::Caller;
 use crate::request::check::single_line;
 
@@ -40,9 +39,9 @@ impl Author {
         single_line(&self.0, MAX_LENGTH)
     }
 
-    /// The author of the release that follows `old`. Releases inherit `git.author`, so it counts only for a push.
-    pub(super) fn name_for(&self, old: &Release, new: &Release) -> String {
-        let of_commit = new_commit(old, new).and_then(|_| new.meta.get("git.author"));
+    /// The author of a new release. Releases inherit `git.author`, so it counts only for a push.
+    pub(super) fn name_for(&self, release: &Release, is_new_commit: bool) -> String {
+        let of_commit = release.meta.get("git.author").filter(|_| is_new_commit);
         let of_commit = of_commit.filter(|_| self.0.is_empty());
         of_commit.map_or_else(|| self.name(), |name| single_line(name, MAX_LENGTH))
     }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use appliance_api::driver::ClusterState;
+use axum::extract::Path;
 use controller_api::{App, META_DATABASE_REMOVED};
 use kit_http::ApiError;
 
-use super::{has_own_providers, names};
-use crate::apps::deletion;
+use crate::apps::resources::servers::{self, endpoints, has_own_providers, names};
 use crate::apps::resources::{engines, provisioning};
-use crate::error::Result;
+use crate::error::{Error, Result};
+use crate::identity::auth::Caller;
 use crate::state::{Backends, Controller};
 use crate::store;
 use crate::store::change::Change;
@@ -63,7 +64,7 @@ async fn is_unused(controller: &Controller, app: &App) -> Result<bool> {
     {
         return Ok(false);
     }
-    let server = super::find(&client, &app.name).await?;
+    let server = servers::find(&client, &app.name).await?;
     drop(client);
     // It has never had a database, or comes from a cluster backup, which has no removed ones.
     if !engines::is_started(controller, app).await? {
@@ -74,8 +75,33 @@ async fn is_unused(controller: &Controller, app: &App) -> Result<bool> {
     Ok(matches!(removed.await, Ok(Ok(removed)) if removed.is_empty()))
 }
 
+/// `DELETE /database-servers/:name`
+pub(crate) async fn delete(
+    controller: Controller,
+    caller: Caller,
+    Path(name): Path<String>,
+) -> Result<()> {
+    let client = controller.client().await?;
+    let server = endpoints::find_own(&client, &caller, &name).await?;
+    if !server.database_provider().is_some_and(has_own_providers) {
+        return Err(Error::invalid(
+            "a Redis server is deleted with its resource: use `flynn resource remove`",
+        ));
+    }
+    if store::team_servers::is_awaited(&client, &store::apps::id(&server)?, Duration::ZERO).await? {
+        let text = "an operation may be creating or moving a database on this server: try again when it has finished";
+        return Err(ApiError::conflict(text).into());
+    }
+    drop(client);
+    let work = {
+        let controller = controller.clone();
+        async move { delete_empty(&controller, &server).await }
+    };
+    controller.finish("delete database server", work).await
+}
+
 /// Deletes a server that has no resources, with all its data.
-pub(crate) async fn delete(controller: &Controller, server: &App) -> Result<()> {
+pub(crate) async fn delete_empty(controller: &Controller, server: &App) -> Result<()> {
     mark(controller, server, None).await?;
     delete_marked(controller, server).await
 }
@@ -104,7 +130,7 @@ async fn mark(controller: &impl Backends, server: &App, grace: Option<Duration>)
 }
 
 async fn delete_marked(controller: &Controller, server: &App) -> Result<()> {
-    Box::pin(deletion::delete_all(controller, server, &store::apps::id(server)?)).await?;
+    Box::pin(super::delete_all(controller, server, &store::apps::id(server)?)).await?;
     let mut services = peer_names(controller, &server.name).await.unwrap_or_default();
     services.extend([server.name.clone(), format!("{}-api", server.name)]);
     for service in services {

@@ -12,10 +12,11 @@ use kit_diagnostics::with_causes;
 use kit_http::{ApiError, Request};
 use kit_ids::ArtifactId;
 
-use crate::apps::artifacts::layers::{self, BLOBSTORE};
+use crate::apps::artifacts::layers;
 use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store;
+use crate::store::artifacts::BLOBSTORE;
 
 /// How long the blob store may send nothing.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,12 +2,13 @@
 //!
 //! A stored release has passed the checks for its author, at that time. Whoever runs it later may have fewer rights, and
 //! the app may have lost what the release uses. So the four functions that put a release to work take a caller or a
-//! [`Starter`], and call [`authorize`]: `deployments::start_after`, `releases::make_current`, `scaling::submit` and
+//! [`Starter`], and call [`authorize`]: `deployments::start_after`, `deployments::make_current`, `scaling::submit` and
 //! `JobSpec::new`. So does whatever stores a release for a later start by somebody else: a kept build and a queued run.
 
 use controller_api::{App, Release};
 use kit_pg::GenericClient;
 
+use crate::apps::release_lookup;
 use crate::apps::volumes::requests;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -35,7 +36,7 @@ pub(crate) async fn authorize(
         Starter::Worker => None,
     };
     if caller.is_some_and(|caller| !caller.is_cluster_admin())
-        && !super::belongs_to(release, app)
+        && !release_lookup::belongs_to(release, app)
         && !is_image_only
     {
         return Err(Error::NotFound);
@@ -50,6 +51,6 @@ pub(crate) async fn authorize(
             return Ok(());
         }
     }
-    let current = super::current_or_empty(db, app).await?;
+    let current = release_lookup::current_or_empty(db, app).await?;
     requests::check_rights(db, caller, app, release, &current).await
 }

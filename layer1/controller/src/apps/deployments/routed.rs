@@ -3,11 +3,12 @@
 use controller_api::{App, ProcessCounts, ProcessType, Release};
 use kit_pg::GenericClient;
 
+use crate::apps::release_lookup::current_or_empty;
 use crate::error::{Error, Result};
 use crate::store;
 
 /// Fails if `release` lacks a process type that has jobs and a route, unless another type takes over its service.
-pub(crate) async fn check_routed_types(
+pub(super) async fn check_routed_types(
     db: &impl GenericClient,
     app: &App,
     release: &Release,
@@ -20,7 +21,7 @@ pub(crate) async fn check_routed_types(
     let has_jobs = |name: &String| counts.get(name).is_some_and(|count| *count > 0);
     let running = release.processes.iter().filter(|(name, _)| has_jobs(name));
     let remaining = Vec::from_iter(running.flat_map(|(_, process)| process.service_names()));
-    let current = super::current_or_empty(db, app).await?;
+    let current = current_or_empty(db, app).await?;
     for (name, process) in current.processes.iter().filter(|(name, _)| has_jobs(name)) {
         let is_kept = release.processes.contains_key(name);
         // A rollback may remove an additional port, but not the main one.

@@ -10,7 +10,7 @@ use controller_api::{App, Release, service_name};
 use host_api::is_platform_service;
 use kit_http::ApiError;
 
-use super::services::{self, WEB};
+use crate::apps::services::{self, WEB};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::store::change::Change;
@@ -62,7 +62,7 @@ pub(crate) async fn check_app_name(change: &Change<'_>, caller: &Caller, app: &A
 }
 
 /// Checks the service names of a new release. `services::claim` then decides who owns those that it names.
-pub(super) async fn check_release(
+pub(crate) async fn check_release(
     change: &Change<'_>,
     caller: &Caller,
     app: &App,

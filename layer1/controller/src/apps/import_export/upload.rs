@@ -21,13 +21,14 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::apps::artifacts::layers::{self, BLOBSTORE, DELETION_DELAY};
+use crate::apps::artifacts::layers::{self, DELETION_DELAY};
 use crate::apps::sizes;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::request::check;
 use crate::state::Controller;
 use crate::store;
+use crate::store::artifacts::BLOBSTORE;
 use crate::store::change::Change;
 use crate::store::queue::{self, Task};
 
