@@ -1,4 +1,4 @@
-//! A real S3 server for tests: SeaweedFS, which `script/test-s3` downloads.
+//! A real S3 server for tests: SeaweedFS, which `script/fetch/seaweedfs` downloads.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::BTreeMap;

@@ -20,7 +20,7 @@ async fn visit(site: &Site, admin: &Browser, prefix: &str, pages: &[&str]) {
     }
     let Ok(directory) = std::env::var("FLYNN_GALLERY") else { return };
     let modules = std::env::var_os("FLYNN_TEST_NODE_MODULES");
-    let modules = modules.expect("set FLYNN_TEST_NODE_MODULES=$(script/test-browser)");
+    let modules = modules.expect("set FLYNN_TEST_NODE_MODULES=$(script/fetch/browser-packages)");
     let addr = serve(&site.cluster, site.clients.path(), URL).await;
     let output = tokio::process::Command::new("node")
         .arg(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/browser/gallery.js"))

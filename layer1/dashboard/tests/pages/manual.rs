@@ -90,7 +90,7 @@ async fn moved_pages_and_sections_redirect() {
 async fn chromium_searches_while_typing_and_follows_moved_sections() {
     const URL: &str = "http://dashboard.localhost";
     let modules = std::env::var_os("FLYNN_TEST_NODE_MODULES");
-    let modules = modules.expect("set FLYNN_TEST_NODE_MODULES=$(script/test-browser)");
+    let modules = modules.expect("set FLYNN_TEST_NODE_MODULES=$(script/fetch/browser-packages)");
     let site = Site::start_at(URL).await;
     let user = site.cluster.user("ada", "viewer", On::Team("default")).await;
     site.cluster.set_password(&user).await;

@@ -156,7 +156,7 @@ async fn flynn(words: &str, environment: &cli::Environment, pipe: &std::io::Pipe
 async fn chromium_and_the_command_line_log_in_through_a_real_provider() {
     const URL: &str = "http://dashboard.localhost";
     let modules = std::env::var_os("FLYNN_TEST_NODE_MODULES");
-    let modules = modules.expect("set FLYNN_TEST_NODE_MODULES=$(script/test-browser)");
+    let modules = modules.expect("set FLYNN_TEST_NODE_MODULES=$(script/fetch/browser-packages)");
     let site = Site::start_at(URL).await;
     let cluster = &site.cluster;
     cluster.register_dashboard_at(URL).await;

@@ -26,7 +26,7 @@ fn programs() -> Option<PathBuf> {
     if root.is_none() {
         // Written past the test harness, which captures `eprintln!`.
         let line =
-            "\nskipped: FLYNN_TEST_ETCD_ROOT is not set; script/test-package prints its value\n";
+            "\nskipped: FLYNN_TEST_ETCD_ROOT is not set; script/fetch/debian-package prints its value\n";
         std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
     }
     root.map(|root| PathBuf::from(root).join("usr/bin"))

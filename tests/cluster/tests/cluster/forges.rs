@@ -16,7 +16,7 @@ const PAGE: &str = "index.html";
 fn gitea_deploys_pushes_and_previews_pull_requests() {
     let Ok(program) = std::env::var("FLYNN_TEST_GITEA") else {
         // Written past the test harness, which captures `eprintln!`.
-        let line = "\nskipped: FLYNN_TEST_GITEA is not set; script/test-gitea prints its value\n";
+        let line = "\nskipped: FLYNN_TEST_GITEA is not set; script/fetch/gitea prints its value\n";
         return std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
     };
     on_platform("forges1", async |platform| {

@@ -37,7 +37,7 @@ fn copies_of_postgres_with_its_log_in_a_second_volume_are_intact() {
 
 #[test]
 fn copies_of_mysql_are_intact() {
-    let Some(mysql) = download("FLYNN_TEST_MYSQL", "script/test-mysql") else { return };
+    let Some(mysql) = download("FLYNN_TEST_MYSQL", "script/fetch/mysql") else { return };
     let engine = Engine {
         image: "mongodb",
         script: include_str!("volume_databases/mysql.sh"),
@@ -49,7 +49,7 @@ fn copies_of_mysql_are_intact() {
 
 #[test]
 fn copies_of_mongodb_are_intact() {
-    let Some(mongodb) = download("FLYNN_TEST_MONGODB", "script/test-mongodb") else { return };
+    let Some(mongodb) = download("FLYNN_TEST_MONGODB", "script/fetch/mongodb") else { return };
     let packages = fs::read_dir(mongodb.join("packages")).unwrap().map(|it| it.unwrap().path());
     let shell = packages.filter(|path| path.extension().is_some_and(|it| it == "tgz"));
     let console = Path::new(env!("CARGO_MANIFEST_DIR"))

@@ -1,4 +1,4 @@
-//! Runs the rsyslog that `script/test-package rsyslog` unpacked, and compares a drain's speed with it.
+//! Runs the rsyslog that `script/fetch/debian-package rsyslog` unpacked, and compares a drain's speed with it.
 
 use std::io::Write as _;
 use std::path::PathBuf;

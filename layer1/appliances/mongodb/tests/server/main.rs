@@ -1,4 +1,4 @@
-//! Tests with the real server, which `script/test-mongodb` downloads. They need root and a CPU with AVX.
+//! Tests with the real server, which `script/fetch/mongodb` downloads. They need root and a CPU with AVX.
 #![expect(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod awkward;

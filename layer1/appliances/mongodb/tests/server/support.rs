@@ -25,7 +25,7 @@ pub(crate) const PASSWORD: &str = "0123456789abcdef";
 pub(crate) const ANY_PORT: SocketAddr =
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 
-/// A file below the directory of `script/test-mongodb`.
+/// A file below the directory of `script/fetch/mongodb`.
 pub(crate) fn cached(path: &str) -> PathBuf {
     let directory = std::env::var_os("FLYNN_TEST_MONGODB");
     Path::new(&directory.expect("FLYNN_TEST_MONGODB is not set: run script/test")).join(path)
