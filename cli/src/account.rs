@@ -24,16 +24,6 @@ pub(crate) fn any_role() -> impl TypedValueParser<Value = Role> {
     PossibleValuesParser::new(ALL_ROLES).try_map(|name| name.parse::<Role>())
 }
 
-/// Parses a lifetime such as `90d` into seconds.
-pub fn parse_lifetime(text: &str) -> Result<u64, String> {
-    let units = [('m', 60), ('h', 3600), ('d', 86_400), ('y', 365 * 86_400)];
-    let seconds = units.into_iter().find_map(|(unit, seconds): (char, u64)| {
-        let count: u32 = text.strip_suffix(unit)?.parse().ok()?;
-        (count > 0).then(|| u64::from(count) * seconds)
-    });
-    seconds.ok_or_else(|| "expected minutes, hours, days or years: 30m, 12h, 90d or 1y".to_owned())
-}
-
 /// `team shop`, `app shop` or `cluster`.
 pub(crate) fn scope(team: Option<&str>, app: Option<&str>) -> String {
     match (team, app) {

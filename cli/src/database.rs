@@ -12,6 +12,7 @@ mod reset;
 mod resolve;
 pub(crate) mod resource;
 pub(crate) mod restore;
+pub(crate) mod server_names;
 pub(crate) mod servers;
 pub(crate) mod transfer;
 mod tunnel;

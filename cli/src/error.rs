@@ -5,7 +5,7 @@
 //! hint: next step
 //! ```
 //!
-//! Messages that the original client defines have no `error:` prefix, because scripts match them.
+//! If stderr is not a terminal, messages that the original client defines keep their own form, because scripts match them.
 
 pub(crate) mod requests;
 
@@ -13,6 +13,7 @@ use kit_diagnostics::with_causes;
 use kit_http::{ClientError, ErrorCode};
 
 use crate::connection;
+use crate::context::Context;
 use crate::git::GitError;
 use crate::rc::RcError;
 use crate::target::TargetError;
@@ -56,7 +57,7 @@ impl Error {
         Self::Message(message.into())
     }
 
-    /// A message that is printed without a prefix.
+    /// A message that a pipe gets without a prefix.
     pub(crate) fn verbatim(message: impl Into<String>) -> Self {
         Self::Verbatim(message.into())
     }
@@ -149,7 +150,20 @@ impl Error {
         1
     }
 
-    /// The complete text for stderr.
+    /// The complete text for a terminal, where all errors have the same prefix.
+    fn terminal_message(&self) -> Option<String> {
+        if matches!(self.without_hints(), Self::Status(_)) {
+            return self.message();
+        }
+        let text = self.description();
+        let code = self.client_error().and_then(ClientError::api_code);
+        let own_prefix =
+            code.map(|code| format!("{code}: ")).or(original_prefix(&text).map(str::to_owned));
+        let rest = own_prefix.and_then(|prefix| text.strip_prefix(&prefix));
+        Some(format!("error: {}", rest.unwrap_or(&text)))
+    }
+
+    /// The complete text for a pipe.
     pub fn message(&self) -> Option<String> {
         let prefix = match self.without_hints() {
             // Only its hints are new.
@@ -193,6 +207,28 @@ impl Error {
     fn client_error(&self) -> Option<&ClientError> {
         if let Self::Controller(error) = self.without_hints() { Some(error) } else { None }
     }
+}
+
+impl Context<'_> {
+    /// Prints an error on stderr, unless it has been reported already.
+    pub(crate) fn print_error(&mut self, error: &Error) -> Result<()> {
+        let is_terminal = self.environment.reports_to_terminal;
+        let message = if is_terminal { error.terminal_message() } else { error.message() };
+        message.map_or(Ok(()), |message| self.stderr(message))
+    }
+
+    /// A failed request as the cause in another message. Only a pipe gets its code.
+    pub(crate) fn cause(&self, error: ClientError) -> Error {
+        let error = Error::from(error);
+        if self.environment.reports_to_terminal { error.plain() } else { error }
+    }
+}
+
+/// How a message of the original client says that it is an error, as in `error creating app: …`.
+fn original_prefix(text: &str) -> Option<&'static str> {
+    let names_action = text.split(' ').nth(1).is_some_and(|word| word.ends_with("ing"));
+    let mut prefixes = ["ERROR: ", "error: "].into_iter().chain(names_action.then_some("error "));
+    prefixes.find(|prefix| text.starts_with(prefix))
 }
 
 /// The message of an error that names a missing object. Controllers of 0d0a3d3 send no kind.

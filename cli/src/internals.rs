@@ -7,7 +7,6 @@ macro_rules! modules {
 }
 
 modules! {
-    account: {account::parse_lifetime}
     account_link: {account::link::{Link, format}}
     archive: {archive::{APP, Parts, RELEASE}}
     archive_lossless: {lossless::Lossless}

@@ -23,9 +23,7 @@ pub async fn run<'a>(words: Vec<String>, environment: &'a Environment, streams: 
     match result {
         Ok(()) => 0,
         Err(error) => {
-            if let Some(message) = error.message() {
-                let _ = context.stderr(message);
-            }
+            let _ = context.print_error(&error);
             error.status()
         }
     }

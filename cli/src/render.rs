@@ -7,7 +7,7 @@ use kit_terminal::Table;
 use kit_units::Bytes;
 
 pub(crate) use exit::{describe_exit, fatal_signal};
-pub(crate) use time::{age, ago, go_duration, go_time, parse_seconds, precise_time, time};
+pub(crate) use time::{age, ago, go_duration, go_time, precise_time, time};
 
 pub(crate) fn size(bytes: u64) -> String {
     Bytes(bytes).rounded().to_string()
@@ -21,6 +21,21 @@ pub(crate) fn binary_size(bytes: u64) -> String {
 /// A title that scripts know in mixed case. On a terminal, all are in upper case.
 pub(crate) fn title(text: &str, is_terminal: bool) -> String {
     if is_terminal { text.to_uppercase() } else { text.to_owned() }
+}
+
+/// Breaks a text between words, into at least one line. Only a single word can exceed `width`.
+pub(crate) fn wrap(text: &str, width: usize) -> Vec<String> {
+    let mut words = text.split_whitespace();
+    let mut lines = vec![words.next().unwrap_or_default().to_owned()];
+    for word in words {
+        match lines.last_mut() {
+            Some(line) if line.chars().count() + word.chars().count() < width => {
+                line.extend([" ", word]);
+            }
+            Some(_) | None => lines.push(word.to_owned()),
+        }
+    }
+    lines
 }
 
 /// A table with only those `columns` that are marked as shown.

@@ -1,8 +1,9 @@
 //! The one grammar for points in time in options and arguments.
 
 use chrono::{DateTime, NaiveDate, NaiveDateTime, NaiveTime, TimeDelta, Utc};
+use controller_api::duration;
 
-const UNITS: [(&str, i64); 4] = [("second", 1), ("minute", 60), ("hour", 3600), ("day", 86_400)];
+const UNIT_NAMES: [&str; 4] = ["second", "minute", "hour", "day"];
 
 /// A value parser for clap.
 pub(crate) fn parse(text: &str) -> Result<DateTime<Utc>, &'static str> {
@@ -21,15 +22,15 @@ pub fn parse_at(text: &str, now: DateTime<Utc>) -> Result<DateTime<Utc>, &'stati
     )
 }
 
-/// Parses `2h` or `2 hours ago`.
+/// Parses `1h30m` or `2 hours ago`.
 fn age(text: &str) -> Option<TimeDelta> {
-    let words: Vec<_> = text.split_whitespace().collect();
-    let (count, seconds) = UNITS.into_iter().find_map(|(name, seconds)| match words[..] {
-        [word] => Some((word.strip_suffix(&name[..1])?, seconds)),
-        [count, unit, "ago"] if unit.trim_end_matches('s') == name => Some((count, seconds)),
-        _ => None,
-    })?;
-    TimeDelta::try_seconds(i64::from(count.parse::<u32>().ok()?) * seconds)
+    let text = match Vec::from_iter(text.split_whitespace())[..] {
+        [count, unit, "ago"] if UNIT_NAMES.contains(&unit.trim_end_matches('s')) => {
+            format!("{}{unit:.1}", count.parse::<u32>().ok()?)
+        }
+        _ => text.to_owned(),
+    };
+    TimeDelta::try_seconds(duration::parse(&text, None).ok()?.try_into().ok()?)
 }
 
 /// Parses a date, or a date and a time, in UTC unless it has an offset.

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
-use operator::{BootstrapOptions, KEY_IS_RETIRED, Target, UpdateMode, hinted, stdout};
+use operator::{BootstrapOptions, KEY_IS_RETIRED, Target, UpdateMode, duration, hinted, stdout};
 
 pub(crate) use self::checks::{check_joining_machine, require_ipv4};
 pub use self::nightly_backup::BACKUP_DIR;
@@ -59,8 +59,8 @@ pub struct InstallArgs {
     #[arg(long, hide = true, value_delimiter = ',', value_parser = wireguard::parse_peer)]
     #[arg(requires = "peer_ips", conflicts_with = "no_encryption")]
     wireguard_peers: Vec<host_api::Peer>,
-    /// Seconds to wait for the other hosts, and for each system job if that is more than 300.
-    #[arg(long, default_value_t = 120)]
+    /// How long to wait for the other hosts, and for each system job if that is more than 5m.
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = duration::seconds::<u32>)]
     timeout: u32,
     /// Private network for jobs, of which each host gets a /24. [default: 10.57.0.0/16 if unused]
     #[arg(long, value_name = "CIDR")]

@@ -15,7 +15,7 @@ use host_api::{
     Peer,
 };
 use kit_ids::HostId;
-use operator::{BootstrapOptions, Growth, Joined, hinted, stdout};
+use operator::{BootstrapOptions, Growth, Joined, duration, hinted, stdout};
 
 use crate::install::{IMAGES, check_joining_machine, require_ipv4};
 use crate::{DATA_DIR, FindConflicts, ImportImages, init, service, start};
@@ -35,8 +35,8 @@ pub struct JoinArgs {
     /// Read the token from this file.
     #[arg(long, value_name = "FILE", conflicts_with = "token")]
     token_file: Option<PathBuf>,
-    /// Seconds to wait for the cluster.
-    #[arg(long, default_value_t = 600)]
+    /// How long to wait for the cluster.
+    #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = duration::seconds::<u32>)]
     timeout: u32,
     /// Directory for this host's data.
     #[arg(long, default_value = DATA_DIR)]

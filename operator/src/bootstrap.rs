@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bootstrap::{NETWORK_VARIABLE, Options, Outcome, StepEvent, StepState};
 use clap::Args;
+use controller_api::duration;
 use host_api::HostClient;
 use netplan::Block;
 
@@ -23,8 +24,8 @@ pub struct BootstrapArgs {
     /// Minimum number of hosts to wait for.
     #[arg(short = 'n', long)]
     min_hosts: Option<usize>,
-    /// Seconds to wait for the hosts to come up.
-    #[arg(short, long, default_value_t = 120)]
+    /// How long to wait for the hosts to come up.
+    #[arg(short, long, value_name = "DURATION", default_value = "2m", value_parser = duration::seconds::<u64>)]
     timeout: u64,
     /// Print one JSON object per event.
     #[arg(long)]
@@ -51,8 +52,8 @@ pub struct BootstrapArgs {
     /// Run only these steps (comma-separated).
     #[arg(long, value_delimiter = ',')]
     steps: Vec<String>,
-    /// Seconds to wait for a job to start.
-    #[arg(long, default_value_t = 30)]
+    /// How long to wait for a job to start.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::seconds::<u64>)]
     job_timeout: u64,
     /// Directory that stores completed steps and secrets.
     #[arg(long, default_value = "/var/lib/flynn")]

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use anyhow::Context as _;
 use clap::{Args, value_parser};
 use controller_api::META_APP_NAME;
+use controller_api::duration::{self, DAY, MINUTE};
 use host_api::{ActiveJob, ConflictKind, HostStatus, JoinSetup, NewJoinToken};
 
 use crate::credential::own_host;
@@ -16,8 +17,8 @@ const SHARED_OPTIONS: [(&str, bool); 3] =
 
 #[derive(Debug, Args)]
 pub struct JoinTokenArgs {
-    /// Minutes until the token expires, at most 1440.
-    #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = value_parser!(u64).range(1..=1440))]
+    /// How long the token is valid, at most 24h. A bare number is in minutes.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = parse_ttl)]
     ttl: u64,
     /// How many hosts can join with the token, at most 100.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..=100))]
@@ -25,6 +26,13 @@ pub struct JoinTokenArgs {
     /// Revoke all tokens of this host instead.
     #[arg(long, conflicts_with_all = ["ttl", "uses"])]
     revoke: bool,
+}
+
+fn parse_ttl(text: &str) -> Result<u64, String> {
+    match duration::parse(text, Some(MINUTE)).map_err(|error| error.to_string())? {
+        seconds @ 1..=DAY => Ok(seconds),
+        _ => Err("expected 1s to 24h".to_owned()),
+    }
 }
 
 /// Prints only the token to standard output, so that it can be redirected.
@@ -43,8 +51,8 @@ pub(crate) async fn run(args: JoinTokenArgs, target: &Target) -> anyhow::Result<
         return Err(hinted(format!("{} is not part of a cluster", status.id), hint));
     }
     let jobs: Vec<_> = host.jobs().await.context("cannot list the jobs")?.into_values().collect();
-    let (valid_seconds, uses) = (args.ttl * 60, args.uses.into());
-    let mut new = NewJoinToken { valid_seconds, uses, setup: setup(&status, &jobs) };
+    let uses = args.uses.into();
+    let mut new = NewJoinToken { valid_seconds: args.ttl, uses, setup: setup(&status, &jobs) };
     // There, `join` starts discoverd itself, with the current members.
     if crate::growth::runs_only_layer0().await {
         new.setup.discoverd_peers.clear();
@@ -59,9 +67,12 @@ pub(crate) async fn run(args: JoinTokenArgs, target: &Target) -> anyhow::Result<
     let conflicts = host.network_conflicts(None, &[token.addr.port()]).await;
     let mut conflicts = conflicts.unwrap_or_default();
     conflicts.retain(|conflict| conflict.kind == ConflictKind::PortsClosed);
+    let lifetime = match args.ttl % MINUTE {
+        0 => format!("{} min", args.ttl / MINUTE),
+        _ => format!("{} s", args.ttl),
+    };
     let notes = format!(
-        "On each new host, run `flynn-host join -` and enter the token (uses: {uses}, valid for {} min). It connects to {}.\n{}",
-        args.ttl,
+        "On each new host, run `flynn-host join -` and enter the token (uses: {uses}, valid for {lifetime}). It connects to {}.\n{}",
         token.addr,
         crate::job_network::warnings(&conflicts)
     );
@@ -109,6 +120,14 @@ fn shared_options(flags: &[String]) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bare_ttl_is_in_minutes() {
+        for text in ["90", "1h30m", "5400s"] {
+            assert_eq!(parse_ttl(text), Ok(5400), "{text}");
+        }
+        assert!(parse_ttl("0").is_err() && parse_ttl("1441").is_err());
+    }
 
     #[test]
     fn new_hosts_inherit_only_the_network_policy() {

@@ -38,6 +38,7 @@ pub use ::bootstrap::{
     BUILD_IMAGES, Members, NETWORK_VARIABLE, Options as BootstrapOptions, UpdateMode, has_platform,
     is_layer0, join_layer0,
 };
+pub use controller_api::duration;
 
 pub use self::access::{DirectAccess, KEY_IS_RETIRED};
 pub use self::bootstrap::{bootstrap, no_discovery_server, set_network as set_job_network};

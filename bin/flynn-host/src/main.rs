@@ -1,6 +1,9 @@
 //! `flynn-host`: parses the command line and dispatches. Installation and updates are in the crate `installer`,
 //! cluster-wide commands in `operator`, and the daemon in `host`.
 
+#[cfg(test)]
+#[path = "../../../cli/tests/flynn/duration_grammar.rs"]
+mod duration_grammar;
 mod image;
 mod installation;
 #[cfg(test)]

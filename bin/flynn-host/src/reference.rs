@@ -42,6 +42,14 @@ fn the_arguments_are_consistent() {
 }
 
 #[test]
+fn all_durations_have_the_same_grammar() {
+    let mut command = crate::Cli::command();
+    command.build();
+    let all = crate::duration_grammar::durations(&command, "flynn-host");
+    assert!(all.len() >= 5 && all.iter().all(|(_, conforms)| *conforms), "{all:#?}");
+}
+
+#[test]
 fn the_completion_scripts_know_the_commands() {
     use clap_complete::Shell;
     let complete = "COMP_WORDS=(flynn-host volume cre) COMP_CWORD=2; _flynn-host flynn-host cre volume; echo $COMPREPLY";

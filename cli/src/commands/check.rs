@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use controller_api::{CommandCheck, HealthCheck, ProcessSettings, RunSettingsChange};
+use controller_api::{CommandCheck, HealthCheck, ProcessSettings, RunSettingsChange, duration};
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::requested;
 use crate::error::Result;
-use crate::render::{go_duration, parse_seconds};
+use crate::render::go_duration;
 use crate::words::parse_command;
 
 const HTTP_OPTIONS: [&str; 4] = ["host", "headers", "status", "text"];
@@ -64,16 +64,16 @@ pub(crate) struct SetArgs {
     #[arg(long = "match", value_name = "TEXT")]
     text: Option<String>,
     /// Time between checks, such as 10s; defaults to 2s, or 30s for a command
-    #[arg(long, value_parser = parse_seconds)]
+    #[arg(long, value_parser = duration::positive)]
     interval: Option<Duration>,
     /// Consecutive results that change a job's state; defaults to 2, or 3 failures for a command
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     threshold: Option<u32>,
     /// Time that one check may take; defaults to 10s, or 30s for a command
-    #[arg(long, value_parser = parse_seconds)]
+    #[arg(long, value_parser = duration::positive)]
     timeout: Option<Duration>,
     /// Time that the process may need before a command succeeds; deployments wait at least this long
-    #[arg(long, conflicts_with = "path", value_parser = parse_seconds)]
+    #[arg(long, conflicts_with = "path", value_parser = duration::positive)]
     start_period: Option<Duration>,
     /// Restart a job that fails its check for this long, such as 90s, or never; defaults to 1m for a new check
     #[arg(long, value_name = "TIME", value_parser = parse_restart_after)]
@@ -87,10 +87,8 @@ fn parse_header(text: &str) -> std::result::Result<(String, String), &'static st
 
 /// The word `never` becomes a time of zero.
 fn parse_restart_after(text: &str) -> std::result::Result<Duration, String> {
-    match text {
-        "never" | "0" => Ok(Duration::ZERO),
-        time => parse_seconds(time).map_err(|error| format!("{error}, or never")),
-    }
+    let seconds = if text == "never" { Ok(0) } else { duration::seconds::<u32>(text) };
+    seconds.map(|it| Duration::from_secs(it.into())).map_err(|error| format!("{error}, or never"))
 }
 
 /// The end of a check's description.

@@ -52,6 +52,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let local = context.environment.directory.join(local);
     let (controller, app) = context.controller_and_app()?;
+    let job = &crate::job::expand_job_id(&controller, &app, job).await?;
     let copy = NewCopy { direction, path: path.to_owned() };
     let connect = async { controller.copy_files(&app, job, &copy).await.map_err(job_failed) };
     let progress = Progress::new(args.quiet);

@@ -2,12 +2,12 @@
 
 mod list;
 
-use controller_api::{Concurrency, NewSchedule, Schedule, short_id};
+use controller_api::{Concurrency, NewSchedule, Schedule, duration, short_id};
 
 use crate::arguments::options::WithJson;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::job::wait::{failed, parse_time_limit, wait_for};
+use crate::job::wait::{failed, wait_for};
 use crate::render::time;
 use crate::words::needs_shell;
 use crate::{app, limits};
@@ -48,7 +48,7 @@ pub(crate) struct Add {
     #[arg(long, value_name = "zone")]
     timezone: Option<String>,
     /// Stop each attempt after this time, for example 90s, 15m or 2h [default: 24h]
-    #[arg(long, value_name = "duration", value_parser = parse_time_limit)]
+    #[arg(long, value_name = "duration", value_parser = duration::positive_seconds)]
     time_limit: Option<u32>,
     /// Repeat a failed run up to this many times
     #[arg(long, value_name = "count", default_value_t = 0)]

@@ -2,6 +2,7 @@
 
 use controller_api::{
     App, AppUpdate, DeploymentStatus, META_DEPLOY_BATCH_SIZE, META_STARTUP_PROBE, Strategy,
+    duration,
 };
 
 use crate::arguments::options::WithJson;
@@ -25,7 +26,7 @@ pub(crate) enum Action {
     },
     /// Show or set the timeout of each deployment step, in seconds
     Timeout {
-        /// New value; omit it to show the current one
+        /// New value, such as 120 or 5m; omit it to show the current one
         #[arg(allow_hyphen_values = true)]
         timeout: Option<String>,
     },
@@ -78,7 +79,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             AppUpdate { strategy: Some(strategy), ..AppUpdate::default() }
         }
         Some(Action::Timeout { timeout: Some(text) }) => {
-            AppUpdate { deploy_timeout: Some(number("timeout", &text)?), ..AppUpdate::default() }
+            // Scripts know the errors for a negative number and for other text.
+            let seconds = duration::seconds(&text).or_else(|_| number("timeout", &text))?;
+            AppUpdate { deploy_timeout: Some(seconds), ..AppUpdate::default() }
         }
         Some(Action::BatchSize { size: Some(text) }) => {
             let size = number("batch-size", &text)?;

@@ -79,7 +79,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         ..App::default()
     };
     let app = controller.create_app_from(&new).await;
-    let app = app.map_err(|error| Error::verbatim(format!("error creating app: {error}")))?;
+    let app = app.map_err(|error| {
+        Error::verbatim(format!("error creating app: {}", context.cause(error)))
+    })?;
     let import =
         Import { controller, parts, old_names, app, no_volumes: args.no_volumes, stays_stopped };
     let filled = async {

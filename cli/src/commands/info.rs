@@ -17,6 +17,15 @@ pub(crate) struct Args {
     json: bool,
 }
 
+/// The output of `--json`.
+#[derive(serde::Serialize)]
+struct InfoWithState {
+    #[serde(flatten)]
+    info: AppInfo,
+    /// Older controllers report no state.
+    state: Option<String>,
+}
+
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
@@ -25,7 +34,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let summary = optional_in_app(controller.app_info(&app).await)?;
     let is_complete = summary.is_some();
     let info = match summary {
-        Some(info) if args.json => return context.json(&info),
+        Some(info) if args.json => {
+            let status = optional(controller.app_status(&app).await)?;
+            let state = status.as_ref().map(app::describe_state);
+            return context.json(&InfoWithState { info, state });
+        }
         Some(info) => info,
         None => {
             let basics = fetch_basics(&controller, &app).await?;

@@ -2,6 +2,7 @@
 
 use crate::context::Context;
 use crate::error::{Error, Result};
+use crate::job::expand_job_id;
 
 /// Kill jobs at once; the scheduler replaces those of a formation. To avoid downtime, use `flynn restart`
 #[derive(Debug, clap::Parser)]
@@ -16,12 +17,14 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let mut failed = false;
     for job in &args.jobs {
-        match controller.kill_job(&app, job).await {
+        let id = expand_job_id(&controller, &app, job).await?;
+        match controller.kill_job(&app, &id).await {
             Ok(()) => context.stderr(format!("Job {job} killed."))?,
             Err(error) => {
                 failed = true;
-                let why = Error::from(error).description();
-                context.stderr(format!("ERROR: could not kill job {job}: {why}"))?;
+                let why = context.cause(error).description();
+                let text = format!("ERROR: could not kill job {job}: {why}");
+                context.print_error(&Error::verbatim(text))?;
             }
         }
     }

@@ -93,6 +93,9 @@ pub(crate) async fn run(mut args: Args, context: &mut Context<'_>) -> Result<()>
         args.number.get_or_insert_with(|| "10".to_owned());
     }
     let (controller, app) = context.controller_and_app()?;
+    if let Some(job) = &mut args.job {
+        *job = crate::job::expand_job_id(&controller, &app, job).await?;
+    }
     let (printed, names) = (PrintedLines::default(), BTreeMap::new());
     let mut log = LogStream { args, printed, names, first: None, is_empty: true };
     if log.args.follow {

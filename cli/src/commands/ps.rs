@@ -6,11 +6,14 @@ use kit_terminal::Table;
 use crate::context::Context;
 use crate::deploy;
 use crate::error::Result;
-use crate::job::{how_it_exited, note_sleeping, shown_id};
+use crate::job::{how_it_exited, note_sleeping, short_job_id, shown_id};
 use crate::render::{self, ago};
 
 /// The process type that is shown for one-off jobs.
 const ONE_OFF: &str = "run";
+/// The width of a terminal that does not report its own.
+const DEFAULT_COLUMNS: u16 = 80;
+const MIN_REASON_WIDTH: usize = 20;
 
 /// List the app's running and pending jobs, oldest first
 #[derive(Debug, clap::Parser)]
@@ -53,11 +56,15 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         let ids: String = jobs.iter().map(|job| format!("{}\n", shown_id(job))).collect();
         return context.print(&ids);
     }
-    let releases = match context.is_terminal() {
-        true => Some(controller.app_releases(&app).await?),
-        false => None,
+    let table = match context.is_terminal() {
+        true => {
+            let releases = controller.app_releases(&app).await?;
+            let columns = context.environment.columns.unwrap_or(DEFAULT_COLUMNS);
+            terminal_table(&jobs, &args, &releases, columns.into())
+        }
+        false => piped_table(&jobs, &args),
     };
-    context.table(&table(&jobs, &args, releases.as_deref()))?;
+    context.table(&table)?;
     note_sleeping(&controller, &app, context).await
 }
 
@@ -70,38 +77,71 @@ impl Args {
     }
 }
 
-/// With the app's `releases`, the table is for a terminal, and has names in place of IDs.
-fn table(jobs: &[Job], args: &Args, releases: Option<&[Release]>) -> Table {
-    let (now, is_terminal) = (chrono::Utc::now(), releases.is_some());
-    // Scripts count columns, so some appear only if they have content. Jobs that have exited share their names.
+fn piped_table(jobs: &[Job], args: &Args) -> Table {
+    let now = chrono::Utc::now();
+    // Scripts count columns, so some appear only if they have content.
     let columns = [
-        ("NAME", is_terminal),
-        ("ID", !is_terminal),
-        ("TYPE", !is_terminal),
+        ("ID", true),
+        ("TYPE", true),
         ("STATE", true),
         ("CREATED", true),
         ("RELEASE", true),
         ("COMMAND", args.command),
         ("WHY", jobs.iter().any(|job| !reason(job, now).is_empty())),
-        ("NAME", !is_terminal && jobs.iter().any(|job| !job.name.is_empty())),
-        ("ID", is_terminal && args.all),
+        ("NAME", jobs.iter().any(|job| !job.name.is_empty())),
     ];
     let rows = jobs.iter().map(|job| {
-        let release = releases.unwrap_or_default().iter().find(|release| release.id == job.release);
-        let id = job.release.as_ref().map(ToString::to_string);
         [
-            if job.name.is_empty() { shown_id(job) } else { job.name.clone() },
             shown_id(job),
             shown_type(job).to_owned(),
             job.state.map(|state| state.to_string()).unwrap_or_default(),
             ago(job.created_at.map(|at| at.0), now),
-            release.map(Release::label).or(id).unwrap_or_default(),
+            job.release.as_ref().map(ToString::to_string).unwrap_or_default(),
             job.args.join(" "),
             reason(job, now),
             job.name.clone(),
-            shown_id(job),
         ]
     });
+    render::table(columns, rows)
+}
+
+/// Has names in place of IDs, and wraps the reasons to fit `width`.
+fn terminal_table(jobs: &[Job], args: &Args, releases: &[Release], width: usize) -> Table {
+    let now = chrono::Utc::now();
+    let columns = [
+        ("NAME", true),
+        // Jobs that have exited share their names.
+        ("ID", args.all),
+        ("STATE", true),
+        ("CREATED", true),
+        ("RELEASE", true),
+        ("COMMAND", args.command),
+        ("WHY", jobs.iter().any(|job| !reason(job, now).is_empty())),
+    ];
+    let row = |job: &Job| {
+        let release = releases.iter().find(|release| release.id == job.release);
+        let id = job.release.as_ref().map(ToString::to_string);
+        [
+            if job.name.is_empty() { short_job_id(job) } else { job.name.clone() },
+            short_job_id(job),
+            job.state.map(|state| state.to_string()).unwrap_or_default(),
+            ago(job.created_at.map(|at| at.0), now),
+            release.map(Release::label).or(id).unwrap_or_default(),
+            job.args.join(" "),
+            String::new(),
+        ]
+    };
+    let indent = render::table(columns, jobs.iter().map(row)).render().find("WHY");
+    let width = width.saturating_sub(indent.unwrap_or(0)).max(MIN_REASON_WIDTH);
+    let mut rows = Vec::new();
+    for job in jobs {
+        let mut cells = row(job);
+        for line in render::wrap(&reason(job, now), width) {
+            let [.., why] = &mut cells;
+            *why = line;
+            rows.push(std::mem::take(&mut cells));
+        }
+    }
     render::table(columns, rows)
 }
 

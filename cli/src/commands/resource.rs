@@ -127,7 +127,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             ..
         })) => servers::remove(&server, yes, context).await,
         Some(Action::Add { name, placement, locale, provider }) => {
-            let options = ServerOptions { locale, ..ServerOptions::from(placement) };
+            let options = ServerOptions { locale, ..placement.resolve(context).await? };
             let request = OperationRequest::new(OperationKind::Add, &provider);
             let request = OperationRequest { name: name.alias, options, ..request };
             let done = operation::complete(&request, context).await?;

@@ -12,11 +12,13 @@ mod service;
 pub(crate) mod settings;
 pub(crate) mod validity;
 
-use controller_api::{Route, RouteKind};
+use controller_api::{Route, RouteKind, RouteSummary};
 
+use crate::app::web_url;
 use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
+use crate::rc::Cluster;
 use crate::render;
 
 pub(crate) type Args = Listing<Action>;
@@ -32,10 +34,10 @@ pub(crate) type Args = Listing<Action>;
 [--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] [<setting>...]\n\
     flynn route check [--json] [<route>]\n\
     flynn route remove <route>\n\
-<route> is <domain>[/<path>] or an ID\n\
+<route> is <domain>[/<path>], its URL or an ID\n\
 settings for HTTP routes:\n\
-    --auto-certificate --no-auto-certificate --https-redirect --no-https-redirect --hsts <seconds>\n\
-    --response-timeout <seconds> --max-body <size> --allow <networks> --add-user <name> --remove-user <name>\n\
+    --auto-certificate --no-auto-certificate --https-redirect --no-https-redirect --hsts <duration>\n\
+    --response-timeout <duration> --max-body <size> --allow <networks> --add-user <name> --remove-user <name>\n\
     --redirect-to <domain> --no-redirect-to --strip-prefix --no-strip-prefix --rate-limit <rate>\n\
     --compress --no-compress")]
 pub(crate) enum Action {
@@ -95,7 +97,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         ("ID", !context.is_terminal()),
         ("STICKY", true),
         ("LEADER", true),
-        ("PATH", true),
+        ("PATH", !context.is_terminal()),
         ("CERTIFICATE", has_certificates),
         ("OPTIONS", has_options),
     ];
@@ -105,18 +107,27 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         problems
             .push("Maintenance mode is on: the HTTP routes respond with status 503.".to_owned());
     }
+    let cluster = context.target()?.cluster;
     let rows = routes.into_iter().map(|route| {
         let sticky = match route.kind {
             RouteKind::Http => route.sticky.to_string(),
             RouteKind::Tcp | RouteKind::Udp => String::new(),
         };
         let id = route.full_id().unwrap_or_default();
-        let (name, leader) = (shown(&route), route.leader.to_string());
+        let name = url(&cluster, &route).filter(|_| context.is_terminal());
+        let name = name.unwrap_or_else(|| shown(&route));
+        let leader = route.leader.to_string();
         let (certificate, options) = (managed::shown(&route, now), rewrite::shown(&route));
         [name, route.service, id, sticky, leader, route.path, certificate, options]
     });
-    context.table(&render::table(columns, rows))?;
+    let table = render::table(columns, rows);
+    context.table(&table)?;
     problems.into_iter().try_for_each(|problem| context.stderr(problem))
+}
+
+/// The URL of an HTTP route, which a terminal shows.
+fn url(cluster: &Cluster, route: &Route) -> Option<String> {
+    web_url(cluster, &[RouteSummary::from(route)])
 }
 
 /// `http:a.example`, `https:a.example`, `tcp:3000`.

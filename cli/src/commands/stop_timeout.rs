@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use controller_api::{DEFAULT_STOP_TIMEOUT, ProcessSettings};
+use controller_api::{DEFAULT_STOP_TIMEOUT, ProcessSettings, duration};
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::deploy::requested;
 use crate::error::Result;
-use crate::render::parse_seconds;
 
 pub(crate) type Args = Listing<Action>;
 
@@ -18,8 +17,8 @@ pub(crate) enum Action {
     /// Set the stop timeout and deploy a release with it
     Set {
         process_type: String,
-        /// Seconds or minutes, such as 90s or 5m; at most 15m
-        #[arg(value_parser = parse_timeout)]
+        /// A duration such as 90s or 5m; at most 15m
+        #[arg(value_parser = duration::positive)]
         duration: Duration,
     },
     /// Return to the default of 30 seconds
@@ -42,8 +41,4 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let seconds = timeout.unwrap_or(DEFAULT_STOP_TIMEOUT).as_secs();
     let state = format!("the stop timeout of {name} is {seconds}s");
     requested::finish_change(&controller, &app, deployment, &state, context).await
-}
-
-fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
-    parse_seconds(text).map_err(|_| "expected 1s to 15m, for example 90s or 5m")
 }

@@ -1,7 +1,7 @@
 //! `flynn token`: tokens for scripts and CI, and login sessions.
 
 use chrono::Utc;
-use controller_api::{NewToken, Role, Token};
+use controller_api::{NewToken, Role, Token, duration};
 
 use crate::account::{self, rights};
 use crate::arguments::options::Listing;
@@ -29,7 +29,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "role", value_parser = account::any_role())]
         role: Option<Role>,
         /// How long the token is valid, for example 12h or 1y (default: 90d)
-        #[arg(long, value_name = "lifetime", value_parser = account::parse_lifetime)]
+        #[arg(long, value_name = "lifetime", value_parser = duration::with_unit)]
         expires: Option<u64>,
         #[arg(long)]
         json: bool,

@@ -26,7 +26,7 @@ pub(crate) async fn run(db: Selection<'_>, args: Move, context: &mut Context<'_>
     let warning = format!("The {title} database of {app} is unavailable while it is copied.");
     confirm(&warning, args.yes, context)?;
     let request = OperationRequest::for_resource(OperationKind::Move, db.engine.provider, &id);
-    let request = OperationRequest { options: args.placement.into(), ..request };
+    let request = OperationRequest { options: args.placement.resolve(context).await?, ..request };
     operation::complete(&request, context).await.map(drop)
 }
 
@@ -52,7 +52,7 @@ pub(crate) async fn run_all(dry_run: bool, yes: bool, context: &mut Context<'_>)
         let request = OperationRequest::for_resource(OperationKind::Move, provider, resource);
         let done = match controller.start_operation(app, &request).await {
             Ok(started) => operation::follow(&controller, app, started, context).await?.error,
-            Err(error) if error.api().is_some() => Some(error.to_string()),
+            Err(error) if error.api().is_some() => Some(context.cause(error).to_string()),
             Err(error) => return Err(error.into()),
         };
         if let Some(error) = done {

@@ -3,6 +3,10 @@
 use controller_api::ServerOptions;
 use kit_units::parse_binary_size;
 
+use super::server_names;
+use crate::context::Context;
+use crate::error::Result;
+
 #[derive(Debug, clap::Args)]
 pub(crate) struct Placement {
     /// Give the database a server of its own instead of using the team's
@@ -31,10 +35,14 @@ pub(crate) struct Size {
     pub(crate) replicas: Option<u32>,
 }
 
-impl From<Placement> for ServerOptions {
-    fn from(Placement { dedicated, server, version, size }: Placement) -> Self {
+impl Placement {
+    pub(crate) async fn resolve(self, context: &Context<'_>) -> Result<ServerOptions> {
+        let Self { dedicated, mut server, version, size } = self;
         let Size { memory, disk, replicas } = size;
-        Self { dedicated, server, version, memory, disk, replicas, locale: None }
+        if let Some(name) = &mut server {
+            *name = server_names::resolve(&context.controller()?, name).await?;
+        }
+        Ok(ServerOptions { dedicated, server, version, memory, disk, replicas, locale: None })
     }
 }
 

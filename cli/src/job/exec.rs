@@ -35,6 +35,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         [only] if needs_shell(only) => exec.script.clone_from(only),
         _ => exec.args = args.command,
     }
-    let connect = async { controller.exec(&app, &args.job, &exec).await.map_err(job_failed) };
+    let job = super::expand_job_id(&controller, &app, &args.job).await?;
+    let connect = async { controller.exec(&app, &job, &exec).await.map_err(job_failed) };
     attached::enter(connect, tty, Source::Stdin, None, &Progress::default(), context).await
 }

@@ -27,6 +27,7 @@ pub(crate) async fn replace(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
+    let target = &super::expand_job_id(&controller, &app, target).await?;
     // A restart changes nothing, so it does not replace a deployment.
     let request = || controller.restart(&app, target);
     let deployment = deploy::send_replacing(&controller, &app, None, context, request).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use controller_api::{Limit, NewJob, NewRun, Release, short_id};
+use controller_api::{Limit, NewJob, NewRun, Release, duration, short_id};
 
 use super::shown_id;
 use super::wait::{self, wait_for};
@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long)]
     mounts_from: Option<String>,
     /// Stop the job after this time, for example 90s, 15m or 2h; its exit status is then 124
-    #[arg(long, alias = "t", value_name = "duration", value_parser = wait::parse_time_limit)]
+    #[arg(long, alias = "t", value_name = "duration", value_parser = duration::positive_seconds)]
     time_limit: Option<u32>,
     /// Repeat the job up to this many times if it fails. It then has no input, and its output is printed after each
     /// attempt

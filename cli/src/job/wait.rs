@@ -75,9 +75,3 @@ pub(crate) fn failed(error: ClientError) -> Error {
         _ => Error::requiring("schedules, time limits and retries", error),
     }
 }
-
-/// The seconds in a duration such as `90`, `15m`, `2h30m` or `7d`.
-pub(crate) fn parse_time_limit(text: &str) -> Result<u32, String> {
-    controller_api::parse_duration(text)
-        .ok_or_else(|| "expected a duration such as 90s, 15m or 2h".to_owned())
-}

@@ -47,19 +47,6 @@ fn rough_duration(span: chrono::TimeDelta) -> String {
     }
 }
 
-/// Parses a positive duration such as `90`, `90s`, `5m` or `1m30s`.
-pub(crate) fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let number = |digits: &str| digits.parse::<u32>().ok().map(u64::from);
-    let rest = |text: &str| number(text.strip_suffix('s').unwrap_or(text));
-    let seconds = match text.split_once('m') {
-        Some((minutes, "")) => number(minutes).map(|minutes| minutes * 60),
-        Some((minutes, seconds)) => number(minutes).zip(rest(seconds)).map(|(m, s)| m * 60 + s),
-        None => rest(text),
-    };
-    let duration = seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs);
-    duration.ok_or_else(|| "expected seconds or minutes, for example 90s or 5m".to_owned())
-}
-
 /// A duration as Go prints it: `69.621597ms`, `1m30.5s`, `2h0m0s`.
 pub fn go_duration(span: Duration) -> String {
     let nanos = span.as_nanos();

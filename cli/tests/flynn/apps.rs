@@ -62,7 +62,9 @@ async fn info_shows_everything_that_belongs_to_the_app() {
 async fn listings_print_json_without_keys() {
     let demo = Demo::running().await;
     assert_eq!(demo.json("apps --json").await[0]["id"], demo.id);
-    assert_eq!(demo.json("-a demo info --json").await["processes"]["web"]["up"], 1);
+    let info = demo.json("-a demo info --json").await;
+    assert_eq!(info["processes"]["web"]["up"], 1);
+    assert_eq!(info["state"], demo.get("/apps/demo/status").await.ok()["state"]);
     demo.succeeds("-a demo meta set k=v").await;
     assert_eq!(demo.json("-a demo meta --json").await["k"], "v");
     demo.user.write_rc(&demo.user.read_rc().replace("\"key\"", "\"s3cret\""));

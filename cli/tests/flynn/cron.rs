@@ -34,7 +34,7 @@ async fn schedules_are_added_and_listed() {
     for (words, message) in [
         ("cron add 0 3 * * * report", "hint: put it in quotes"),
         ("cron add @daily report --time-limit 5x", "expected a duration"),
-        ("cron add @daily report --time-limit 99999d", "expected a duration"),
+        ("cron add @daily report --time-limit 99999d", "the duration is too long"),
         ("cron history", "does not support schedules"),
     ] {
         let output = old.flynn(&format!("-a demo {words}")).await;

@@ -100,8 +100,8 @@ async fn settings_are_listed_and_changed() {
     assert_eq!(demo.json("-a demo check --json").await, settings);
     assert_eq!(demo.json("-a demo stop-timeout --json").await, settings);
     for (words, want) in [
-        ("stop-timeout set worker 5ms", "90s or 5m"),
-        ("stop-timeout set worker 0", "90s or 5m"),
+        ("stop-timeout set worker 5ms", "such as 90s"),
+        ("stop-timeout set worker 0", "above zero"),
         ("deployment strategy fast", "expected one of all-at-once"),
     ] {
         demo.fails(&format!("-a demo {words}"), want).await;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use controller_api::{BlobStorage, BlobStorageUpdate, ClientError};
+use controller_api::{BlobStorage, BlobStorageUpdate, ClientError, duration};
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES};
 use kit_terminal::Table;
 
@@ -28,7 +28,7 @@ pub(super) enum Action {
         #[arg(value_name = "s3://BUCKET/PREFIX|postgres")]
         to: String,
         /// How many days the bucket keeps deleted files, for point-in-time recovery (initially 8)
-        #[arg(long, value_name = "days")]
+        #[arg(long, value_name = "days", value_parser = duration::days)]
         keep_days: Option<u16>,
         /// Do not wait until the existing files are moved
         #[arg(short, long)]

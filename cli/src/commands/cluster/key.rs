@@ -1,10 +1,11 @@
 //! `flynn cluster key`: shows, rotates, disables and enables the cluster key.
 
+use controller_api::duration::{self, DurationError};
 use controller_api::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
 use kit_terminal::Table;
 use sha2::{Digest as _, Sha256};
 
-use crate::account::{explain, parse_lifetime};
+use crate::account::explain;
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
@@ -112,7 +113,6 @@ fn has_key(cluster: &Cluster, key: &ClusterKey) -> bool {
     hex::encode(Sha256::digest(&cluster.key)).starts_with(&key.fingerprint)
 }
 
-fn parse_grace(text: &str) -> std::result::Result<u64, String> {
-    let is_zero = text.trim_end_matches(['s', 'm', 'h', 'd']) == "0";
-    if is_zero { Ok(0) } else { parse_lifetime(text) }
+fn parse_grace(text: &str) -> Result<u64, DurationError> {
+    if text == "0" { Ok(0) } else { duration::parse(text, None) }
 }

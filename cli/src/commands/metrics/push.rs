@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use controller_api::{MetricsPush, MetricsPushSettings, Temporality, Timestamp};
+use controller_api::{MetricsPush, MetricsPushSettings, Temporality, Timestamp, duration};
 use kit_terminal::Table;
 
 use crate::context::Context;
 use crate::error::Result;
 use crate::error::requests::metrics_failed;
 use crate::receiver::read_url_and_headers;
-use crate::render::{age, parse_seconds};
+use crate::render::age;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -39,7 +39,7 @@ struct Set {
     #[arg(long)]
     cumulative: bool,
     /// The time between two pushes, from 10s to 10m
-    #[arg(long, value_name = "duration", default_value = "1m", value_parser = parse_seconds)]
+    #[arg(long, value_name = "duration", default_value = "1m", value_parser = duration::positive)]
     interval: Duration,
     /// The OTLP/HTTP URL with its path, usually /v1/metrics. With -, stdin has the URL, and headers
     /// on further lines

@@ -7,6 +7,7 @@ use kit_units::Bytes;
 
 use crate::context::Context;
 use crate::database::placement::Size;
+use crate::database::server_names::{self, readable_name};
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,10 +32,11 @@ pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let servers = context.controller()?.team_servers().await.map_err(failed)?;
     let header =
         ["NAME", "TEAM", "PROVIDER", "VERSION", "KIND", "MEMORY", "DISK", "REPLICAS", "DATABASES"];
-    context.list(json, servers, header, |server| {
+    let is_terminal = context.is_terminal();
+    context.list(json, servers.clone(), header, |server| {
         let size = |bytes| if bytes == 0 { String::new() } else { Bytes(bytes).to_string() };
         [
-            server.name,
+            if is_terminal { readable_name(&server, &servers) } else { server.name },
             server.team,
             server.provider,
             server.version,
@@ -55,18 +57,19 @@ pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) ->
         return Err(Error::msg("nothing to change").hint("use --memory, --disk or --replicas"));
     }
     let controller = context.controller()?;
-    let mut server = controller.change_team_server(name, &change).await.map_err(failed)?;
+    let app = server_names::resolve(&controller, name).await?;
+    let mut server = controller.change_team_server(&app, &change).await.map_err(failed)?;
     if server.is_restarting {
         context.stderr(format!("Restarting {name}..."))?;
     }
     while server.is_restarting {
         tokio::time::sleep(POLL_INTERVAL).await;
-        server = controller.team_server(name).await.map_err(failed)?;
+        server = controller.team_server(&app).await.map_err(failed)?;
     }
     let TeamServer { memory, disk, replicas, .. } = server;
     if change.memory.is_some_and(|it| it != memory) || change.disk.is_some_and(|it| it != disk) {
         return Err(Error::msg(format!("{name} could not be restarted, and keeps its settings"))
-            .hint(format!("a cluster admin can see the cause with `flynn -a {name} deployment`")));
+            .hint(format!("a cluster admin can see the cause with `flynn -a {app} deployment`")));
     }
     context.stderr(format!("Resized {name} (memory: {}, replicas: {replicas}).", Bytes(memory)))
 }
@@ -74,13 +77,14 @@ pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) ->
 /// `flynn resource servers remove`
 pub(super) async fn remove(name: &str, yes: bool, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    controller.team_server(name).await.map_err(failed)?;
+    let app = server_names::resolve(&controller, name).await?;
+    controller.team_server(&app).await.map_err(failed)?;
     let question = format!(
         "The removed databases on {name} can then no longer be restored. Are you sure you want to remove the server?"
     );
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
-    controller.delete_team_server(name).await.map_err(failed)?;
+    controller.delete_team_server(&app).await.map_err(failed)?;
     context.stderr(format!("Removed {name}."))
 }

@@ -12,7 +12,7 @@ pub(super) async fn run(name: Option<&str>, json: bool, context: &mut Context<'_
     let (controller, app) = context.controller_and_app()?;
     let mut routes = controller.app_routes(&app).await?;
     if let Some(name) = name {
-        let (kind, id) = lookup::find(&controller, &app, name).await?;
+        let (kind, id) = lookup::find(&controller, &app, name, context).await?;
         routes.retain(|route| route.kind == kind && route.id.as_ref() == Some(&id));
     }
     routes.retain(|route| route.kind == RouteKind::Http);

@@ -4,6 +4,7 @@ use controller_api::{DomainName, Route, RouteKind, normal_path};
 use kit_ids::RouteId;
 
 use crate::connection::Controller;
+use crate::context::Context;
 use crate::error::{Error, Result};
 
 /// The type and ID of the app's route `http/UUID`, `tcp/UUID`, `UUID`, `DOMAIN[/PATH]`, or a value of the ROUTE column.
@@ -11,6 +12,7 @@ pub(super) async fn find(
     controller: &Controller,
     app: &str,
     name: &str,
+    context: &Context<'_>,
 ) -> Result<(RouteKind, RouteId)> {
     let not_found = || Error::msg(format!("route {name:?} not found"));
     let (first, rest) = name.split_once('/').unwrap_or((name, ""));
@@ -20,10 +22,12 @@ pub(super) async fn find(
     let routes = controller.app_routes(app).await?;
     let domain = normal(first);
     let path = normal_path(&format!("/{rest}")).unwrap_or_default();
+    let cluster = context.target()?.cluster;
     let is_named = |route: &&Route| {
         let is_site = normal(&route.domain) == domain && route.path == path;
         route.kind == RouteKind::Http && is_site
             || super::shown(route) == name
+            || super::url(&cluster, route).is_some_and(|url| url == name.trim_end_matches('/'))
             || route.id.as_ref().is_some_and(|id| id.as_str() == name)
     };
     let found: Vec<&Route> = routes.iter().filter(is_named).collect();

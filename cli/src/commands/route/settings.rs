@@ -1,6 +1,6 @@
 //! Options of `flynn route add` and `flynn route update` that apply before a request reaches the app.
 
-use controller_api::{BasicUser, HttpSettings, Network};
+use controller_api::{BasicUser, HttpSettings, Network, duration};
 use kit_units::parse_binary_size;
 
 use crate::context::Context;
@@ -21,11 +21,11 @@ pub(super) struct Flags {
     /// Do not redirect HTTP to HTTPS
     #[arg(long)]
     no_https_redirect: bool,
-    /// Max age of the Strict-Transport-Security header; 0 disables it
-    #[arg(long, value_name = "seconds")]
+    /// Max age of the Strict-Transport-Security header, such as 1h or 1y; 0 disables it
+    #[arg(long, value_name = "duration", value_parser = duration::seconds::<u32>)]
     hsts: Option<u32>,
-    /// Time limit for the app's response; 0 uses the router's default
-    #[arg(long, value_name = "seconds")]
+    /// Time limit for the app's response, such as 90s; 0 uses the router's default
+    #[arg(long, value_name = "duration", value_parser = duration::seconds::<u32>)]
     response_timeout: Option<u32>,
     /// Maximum request body size, for example 10MB; 0 for no limit
     #[arg(long, value_name = "size")]

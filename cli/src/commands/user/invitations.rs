@@ -1,6 +1,6 @@
 //! Invitations and password resets. The link alone goes to stdout.
 
-use controller_api::{Invitation, IssuedInvitation, NewInvitation, Role};
+use controller_api::{Invitation, IssuedInvitation, NewInvitation, Role, duration};
 
 use crate::account::{self, link, role_on};
 use crate::connection::{Controller, works_without_pin};
@@ -28,7 +28,7 @@ pub(crate) struct Invite {
     #[arg(long, value_name = "role", value_parser = account::any_role())]
     role: Role,
     /// How long the link is valid, for example 12h (default: 7d)
-    #[arg(long, value_name = "lifetime", value_parser = account::parse_lifetime)]
+    #[arg(long, value_name = "lifetime", value_parser = duration::with_unit)]
     expires: Option<u64>,
     #[arg(long)]
     json: bool,

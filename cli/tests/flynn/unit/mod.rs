@@ -1,6 +1,5 @@
 //! Tests of single modules, through `cli::internals`.
 
-mod account;
 mod account_link;
 mod archive;
 mod archive_lossless;

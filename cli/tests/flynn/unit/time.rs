@@ -11,6 +11,7 @@ fn ages_dates_and_times_are_parsed() {
         "1440m",
         "24h",
         "1d",
+        "22h120m",
         "86400 seconds ago",
         "1440 minutes ago",
         "24 hours ago",

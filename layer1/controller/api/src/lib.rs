@@ -9,6 +9,7 @@
 
 mod accounts;
 mod alert;
+mod any_operation;
 mod app;
 mod app_info;
 mod app_setup;
@@ -20,6 +21,7 @@ mod audit;
 mod authorize;
 mod backup;
 mod backup_schedule;
+mod backup_setup;
 mod blob_storage;
 mod build;
 mod build_deployment;
@@ -37,6 +39,7 @@ mod deployment;
 mod doctor;
 mod domain;
 mod drain;
+pub mod duration;
 mod encryption;
 pub mod env_file;
 mod event;
@@ -98,16 +101,18 @@ mod wire;
 pub mod write_only;
 
 pub use accounts::{
-    AppAccess, AppMove, CallerKind, Credential, Grant, GrantUpdate, Invitation,
+    AppAccess, AppMove, CallerKind, Credential, ExposedDatabase, Grant, GrantUpdate, Invitation,
     InvitationAcceptance, InvitationCode, InvitationDetails, IssuedInvitation, IssuedToken, Login,
     MIN_PASSWORD_LENGTH, MovedApp, NewInvitation, NewTeam, NewToken, OtherCredentials,
-    PasswordChange, PasswordProof, REASON_TOTP_REQUIRED, REASON_UNVERIFIED_USER, RecoveryCodes,
-    RemovedRole, Team, Token, TotpCode, TotpEnrollment, User, Whoami,
+    PasswordChange, PasswordProof, REASON_RESTORABLE_DATABASES, REASON_TOTP_REQUIRED,
+    REASON_UNVERIFIED_USER, RecoveryCodes, RemovedRole, Team, Token, TotpCode, TotpEnrollment,
+    User, Whoami,
 };
 pub use alert::{
     Alert, AlertChannel, AlertChannelType, AlertChannelUpdate, AlertMessage, AlertStatus,
     NewAlertChannel,
 };
+pub use any_operation::AnyOperation;
 pub use app::{
     App, AppDeletion, AppDeletionEvent, AppGarbageCollection, AppGarbageCollectionEvent,
     AppRelease, AppUpdate, DEFAULT_TEAM, META_DATABASE, META_DATABASE_OF, META_DATABASE_REMOVED,
@@ -132,6 +137,7 @@ pub use audit::{AuditEntry, AuditFilter, AuditVerification};
 pub use authorize::{Action, Authorization, AuthorizeRequest, Requester};
 pub use backup::{BackupOutcome, BackupStatus, ClusterBackup};
 pub use backup_schedule::{BackupSchedule, BackupScheduleUpdate, BackupSettings};
+pub use backup_setup::{BackupSetupRequest, CONTINUOUS_BACKUP_PROCESS};
 pub use blob_storage::{BlobStorage, BlobStorageUpdate, BlobUsage};
 pub use build::{
     BUILD_HEADER, Build, BuildClaim, BuildInput, BuildKind, BuildOutcome, BuildOutput, BuildReport,
@@ -144,8 +150,8 @@ pub use build_deployment::{
 };
 pub use build_variables::BuildVariables;
 pub use client::{
-    BuildOutputStream, Client, Denial, DeployRefusal, EventStream, EventsFrom, FormationStream,
-    JsonScanner,
+    BuildOutputStream, Client, Denial, DeployRefusal, EventStream, EventsFrom, Followed,
+    FormationStream, JsonScanner,
 };
 pub use cluster_key::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClusterKey};
 pub use compose::{

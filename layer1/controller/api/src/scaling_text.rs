@@ -8,14 +8,7 @@ const UNITS: [(char, u32); 4] = [('d', 86_400), ('h', 3600), ('m', 60), ('s', 1)
 
 /// The seconds in a positive duration such as `90`, `15m`, `2h30m` or `7d`.
 pub fn parse_duration(text: &str) -> Option<u32> {
-    let seconds = |part: &str| {
-        let with_unit = |(unit, size): (char, u32)| Some((part.strip_suffix(unit)?, size));
-        let (digits, size) = UNITS.into_iter().find_map(with_unit).unwrap_or((part, 1));
-        digits.parse::<u32>().ok()?.checked_mul(size)
-    };
-    let mut parts = text.split_inclusive(UNITS.map(|(unit, _)| unit));
-    let total = parts.try_fold(0_u32, |total, part| total.checked_add(seconds(part)?));
-    total.filter(|total| *total > 0)
+    crate::duration::positive_seconds(text).ok()
 }
 
 /// Whole seconds in the notation that [`parse_duration`] reads.

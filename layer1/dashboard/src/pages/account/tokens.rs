@@ -3,7 +3,7 @@
 use askama::Template;
 use axum::Router;
 use axum::extract::{Path, Query};
-use controller_api::{NewToken, Role, Token};
+use controller_api::{NewToken, Role, Token, duration};
 use kit_http::routing::{get, post};
 
 use crate::action::{Done, Fields};
@@ -13,8 +13,6 @@ use crate::pages::access::{Listing, Pager, Scope, Scoped as _, TokenExt as _};
 use crate::ui::{Field, Form};
 use crate::visitor::Api;
 use crate::{Routes, ui};
-
-const DAY: u64 = 86_400;
 
 pub(super) fn routes() -> Routes {
     Router::new()
@@ -61,11 +59,12 @@ async fn create(Api(api): Api, fields: Fields) -> Result<Done> {
     if role.is_none() && scope != Scope::Cluster {
         return Err(Error::field("role", "Choose a role for a token of a team or an app."));
     }
-    let days = fields.optional("expires").map(|text| text.trim_end_matches('d').parse::<u16>());
-    let days = days.transpose().map_err(|_| Error::field("expires", "Choose a lifetime."))?;
+    let lifetime =
+        fields.optional("expires").map(|text| duration::parse(text, Some(duration::DAY)));
+    let expires_in =
+        lifetime.transpose().map_err(|_| Error::field("expires", "Choose a lifetime."))?;
     let (team, app) = scope.into_names();
     let name = fields.required("name")?.to_owned();
-    let expires_in = days.map(|days| u64::from(days) * DAY);
     let issued = api.create_token(&NewToken { name, team, app, role, expires_in }).await?;
     let expiry =
         issued.token.expires_at.map(|at| at.0.format(" It expires on %Y-%m-%d.").to_string());
