@@ -1,13 +1,16 @@
 //! `flynn team`: teams, their members, and the team of an app.
 
-use controller_api::{Role, Team};
+mod app_move;
+
+use controller_api::{REASON_RESTORABLE_DATABASES, Role, Team};
+use kit_http::ClientError;
 use kit_terminal::Table;
 
 use crate::account;
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 pub(crate) type Args = Listing<Action>;
 
@@ -29,6 +32,9 @@ pub(crate) enum Action {
     /// Delete a team that has no apps, groups or members
     #[command(hide = true)]
     Delete {
+        /// Skip the confirmation if that destroys removed databases of other teams' apps
+        #[arg(short, long)]
+        yes: bool,
         /// Name of the team
         team: String,
     },
@@ -47,20 +53,20 @@ pub(crate) enum Action {
     },
     /// Remove a member from a team, or remove a team that has no apps, groups or members
     Remove {
+        /// Skip the confirmation if removing the team destroys removed databases of other teams' apps
+        #[arg(short, long)]
+        yes: bool,
         /// Name of the team
         team: String,
         /// Email address of the member; omit it to remove the team
         email: Option<String>,
     },
     /// Move the app to another team
-    Move {
-        /// Name of the new team
-        team: String,
-    },
+    Move(app_move::Args),
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
-    if !matches!(args.action, Some(Action::Move { .. })) {
+    if !matches!(args.action, Some(Action::Move(_))) {
         account::refuse_app("team", context)?;
     }
     let controller = context.controller()?;
@@ -81,16 +87,15 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
         Some(Action::Create { team }) => {
             context.stderr(format!("Created team {}.", controller.create_team(&team).await?.name))
         }
-        Some(Action::Delete { team } | Action::Remove { team, email: None }) => {
-            controller.delete_team(&team).await?;
-            context.stderr(format!("Deleted team {team}."))
+        Some(Action::Delete { yes, team } | Action::Remove { yes, team, email: None }) => {
+            delete(&team, yes, controller, context).await
         }
         Some(Action::Add { yes, team, email, role }) => {
             let request =
                 async |update: &_| controller.set_team_member(&team, &email, update).await;
             account::grant(role, yes, request, context).await
         }
-        Some(Action::Remove { team, email: Some(email) }) => {
+        Some(Action::Remove { team, email: Some(email), .. }) => {
             let removed = controller.remove_role(Some(&team), &email).await?;
             context.stderr(format!("Removed {email} from team {team}."))?;
             context.warn(removed.warnings)?;
@@ -100,16 +105,32 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
                  \"Remove a person\" in the manual's security model",
             )
         }
-        Some(Action::Move { team }) => {
-            let moved = controller.move_app(&context.target()?.app?, &team).await?;
-            let (app, old) = (&moved.app.name, &moved.old_team);
-            if *old == team {
-                return context.stderr(format!("{app} is already in team {team}."));
-            }
-            context.stderr(format!("Moved {app} from team {old} to team {team}."))?;
-            context.warn(&moved.warnings)
-        }
+        Some(Action::Move(args)) => app_move::run(args, controller, context).await,
     }
+}
+
+async fn delete(
+    team: &str,
+    yes: bool,
+    controller: &Controller,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let mut result = match yes {
+        true => controller.delete_team_confirmed(team).await,
+        false => controller.delete_team(team).await,
+    };
+    if let Some(error) = result.as_ref().err().and_then(ClientError::api)
+        && error.reason() == Some(REASON_RESTORABLE_DATABASES)
+        && context.environment.reads_from_terminal
+    {
+        context.warn([&error.message])?;
+        if !context.confirm("Delete the team and destroy these databases?")? {
+            return Err(Error::msg("cancelled: nothing was deleted"));
+        }
+        result = controller.delete_team_confirmed(team).await;
+    }
+    result?;
+    context.stderr(format!("Deleted team {team}."))
 }
 
 /// A former member keeps the roles on single apps of the team.

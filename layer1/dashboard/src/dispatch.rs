@@ -110,6 +110,12 @@ async fn post(
             None => return Ok(response),
             Some(Done { secret: Some(secret), .. }) => (StatusCode::OK, Posted::Secret(secret)),
             Some(Done { draft: Some(draft), .. }) => (StatusCode::OK, Posted::Draft(draft)),
+            // The cookie of a redirect would lose the end, which may be a warning.
+            Some(Done { notice, location: None, session: None, .. })
+                if notice.chars().count() > MAX_NOTICE_LENGTH =>
+            {
+                (StatusCode::OK, Posted::Notice(notice))
+            }
             Some(done) => return Ok(redirect(&done, page)),
         },
         Err(Error::LoginRequired) => return Ok(login_first(&request, page)),
@@ -127,6 +133,7 @@ async fn post(
         }
         (_, Posted::Failure(failure)) => Err(failure.error),
         (result, Posted::Draft(_)) => result,
+        (_, Posted::Notice(notice)) => Ok(notice.into_response()),
         // The secret cannot be requested again.
         (_, Posted::Secret(secret)) => {
             Ok(format!("{}\n\n{}\n", secret.description, secret.value).into_response())

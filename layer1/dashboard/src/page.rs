@@ -31,6 +31,8 @@ pub(crate) enum Posted {
     Failure(Failure),
     Secret(Secret),
     Draft(String),
+    /// A notice that is too long for a cookie.
+    Notice(String),
 }
 
 #[derive(Clone)]
@@ -98,12 +100,18 @@ impl FromRequestParts<Arc<Site>> for PublicPage {
 
     async fn from_request_parts(request: &mut Parts, site: &Arc<Site>) -> Result<Self> {
         let posted = request.extensions.get::<Posted>().cloned();
-        let shows_notice = posted.is_none() && dispatch::is_navigation(&request.headers);
+        let notice = match &posted {
+            Some(Posted::Notice(notice)) => Some(notice.clone()),
+            Some(_) => None,
+            None => cookies::NOTICE
+                .get(&request.headers)
+                .filter(|_| dispatch::is_navigation(&request.headers)),
+        };
         Ok(Self {
             site: site.clone(),
             url: request.uri.path_and_query().map_or("/", |path| path.as_str()).to_owned(),
             form_token: security::form_token(&request.headers),
-            notice: cookies::NOTICE.get(&request.headers).filter(|_| shows_notice),
+            notice,
             posted,
             is_failure_shown: AtomicBool::new(false),
         })

@@ -183,6 +183,7 @@ pub(crate) struct Platform {
     pub(crate) app_databases: Vec<AppDatabase>,
     pub(crate) server_versions: Vec<ServerVersion>,
     pub(crate) shared_databases: Vec<controller_api::SharedDatabase>,
+    pub(crate) exposed_databases: Vec<controller_api::ExposedDatabase>,
     pub(crate) failing_receivers: Vec<FailingReceiver>,
     pub(crate) plain_http_clients: Vec<controller_api::PlainHttpClient>,
     pub(crate) is_held: bool,

@@ -3,10 +3,11 @@
 //! A scope is written as the members `team` and `app`, of which at most one is present. With neither, it is the
 //! cluster. Responses name an app by its name; requests accept its ID too.
 
+use kit_ids::ResourceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{Role, SshKey, Timestamp};
+use crate::{DatabaseEngine, Operation, Role, SshKey, Timestamp};
 
 /// The minimum length of a password in characters.
 pub const MIN_PASSWORD_LENGTH: usize = 12;
@@ -14,6 +15,8 @@ pub const MIN_PASSWORD_LENGTH: usize = 12;
 pub const REASON_TOTP_REQUIRED: &str = "totp_required";
 /// The reason of a 409: the grant must be repeated with [`GrantUpdate::confirm`].
 pub const REASON_UNVERIFIED_USER: &str = "unverified_user";
+/// The reason of a 409: deleting the team would destroy removed databases that apps of other teams can restore.
+pub const REASON_RESTORABLE_DATABASES: &str = "restorable_databases";
 
 /// Implements `Debug` without the fields, for types that contain a secret.
 macro_rules! opaque_debug {
@@ -111,10 +114,16 @@ pub struct NewTeam {
 }
 
 /// An app's new team.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AppMove {
     pub team: String,
+    /// Move the databases that are on another team's server.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub move_databases: bool,
+    /// Rotate the database passwords that a former team knows, after any move.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rotate_passwords: bool,
 }
 
 /// The result of moving an app.
@@ -124,6 +133,41 @@ pub struct MovedApp {
     pub old_team: String,
     /// What the move has not changed.
     pub warnings: Vec<String>,
+    /// The app's databases that stay exposed after `operations`.
+    #[serde(default)]
+    pub exposed: Vec<ExposedDatabase>,
+    /// The moves and rotations that were started, in the order in which they run for each database.
+    #[serde(default)]
+    pub operations: Vec<Operation>,
+}
+
+/// A database to which a former team of its app still has access.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ExposedDatabase {
+    /// The name of its app.
+    pub app: String,
+    /// The app's current team.
+    pub team: String,
+    /// The name of its provider.
+    pub provider: String,
+    pub resource: ResourceId,
+    /// The other team whose server it is on.
+    pub server_team: Option<String>,
+    /// The former teams that have had its current password.
+    pub password_teams: Vec<String>,
+}
+
+impl ExposedDatabase {
+    /// Whether it is on another team's server, and its engine supports moves.
+    pub fn can_move(&self) -> bool {
+        let engine = DatabaseEngine::find(&self.provider);
+        self.server_team.is_some() && engine.is_some_and(|engine| engine.service.is_some())
+    }
+
+    /// Its name in messages.
+    pub fn label(&self) -> String {
+        format!("{} database {:.8}", self.provider, self.resource.as_str())
+    }
 }
 
 /// Who can reach an app, besides the holders of the cluster key.

@@ -5,6 +5,7 @@
 //! Its volumes are kept like removed ones.
 
 pub(crate) mod servers;
+pub(crate) mod teams;
 
 use axum::extract::Path;
 use controller_api::{App, AppDeletion, AppDeletionEvent, EventType, Release, ReleaseDeletion};

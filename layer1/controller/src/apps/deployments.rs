@@ -6,7 +6,7 @@
 
 pub(crate) mod cancel;
 mod kept_builds;
-mod routed;
+pub(crate) mod routed;
 
 use axum::extract::Path;
 use controller_api::{App, Deployment, DeploymentStatus, NewJob, ProcessCounts, Release};

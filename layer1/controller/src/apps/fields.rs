@@ -40,7 +40,7 @@ pub(crate) fn new_app(caller: &Caller, app: &App) -> Result<()> {
         id,
         meta,
         strategy: chosen,
-        // `releases::namespace` and `apps::team` check these two.
+        // `services::namespace` and `apps::team` check these two.
         name: _,
         team: _,
         deploy_timeout: _,
@@ -132,7 +132,7 @@ pub fn restricted_in_process(
         allowed_devices,
         writeable_cgroups,
         volumes,
-        // `releases::namespace` checks the services of these three.
+        // `services::namespace` checks the services of these three.
         ports: _,
         service: _,
         register: _,

@@ -2,7 +2,7 @@
 //!
 //! Repositories, images, caches, logs, volumes and resources are stored by the app's ID. Services are named after
 //! the app, but releases are immutable and routes must keep working after a rollback, so they keep their names
-//! (`releases::services`). Another app with the old name would derive the same service names, could use the hosts'
+//! (`apps::services`). Another app with the old name would derive the same service names, could use the hosts'
 //! registration proxy as the running jobs do, and would get the pushes to old git remotes. The old name therefore
 //! stays reserved until the app is deleted.
 //!

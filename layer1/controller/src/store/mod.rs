@@ -19,6 +19,7 @@ pub(crate) mod activity;
 pub(crate) mod alert_channels;
 pub(crate) mod alert_facts;
 pub(crate) mod alerts;
+pub(crate) mod any_operations;
 pub(crate) mod app_info;
 pub(crate) mod app_status;
 pub(crate) mod apps;
@@ -26,8 +27,10 @@ pub(crate) mod artifacts;
 pub(crate) mod audit;
 pub(crate) mod audit_draft;
 pub(crate) mod backup_schedule;
+pub(crate) mod backup_setups;
 pub(crate) mod build_contexts;
 pub(crate) mod builds;
+pub(crate) mod cancellations;
 pub(crate) mod certificate_orders;
 pub(crate) mod certificates;
 pub(crate) mod change;
@@ -51,6 +54,7 @@ pub(crate) mod forge_pushes;
 pub(crate) mod forge_statuses;
 pub(crate) mod forges;
 pub(crate) mod formations;
+pub(crate) mod former_teams;
 pub(crate) mod github_apps;
 pub(crate) mod grants;
 pub(crate) mod groups;
@@ -178,6 +182,10 @@ pub const MIGRATIONS: Migrations = &[
     ("V64__startup_probe", include_str!("../../migrations/V64__startup_probe.sql")),
     ("V65__builds_of_pushes", include_str!("../../migrations/V65__builds_of_pushes.sql")),
     ("V66__canceled_deployments", include_str!("../../migrations/V66__canceled_deployments.sql")),
+    ("V67__canceled_operations", include_str!("../../migrations/V67__canceled_operations.sql")),
+    ("V68__backup_setups", include_str!("../../migrations/V68__backup_setups.sql")),
+    ("V69__audit_teams", include_str!("../../migrations/V69__audit_teams.sql")),
+    ("V70__former_teams", include_str!("../../migrations/V70__former_teams.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::change::Change;
 use super::delegation::Principal;
 use super::encryption::columns::OPERATION_PROGRESS;
-use super::{Db, all, execute, first, one, rows, scalar};
+use super::{Db, all, execute, first, one, scalar};
 use crate::error::Result;
 
 /// Serializes the starts of operations.
@@ -57,6 +57,8 @@ pub(crate) struct Progress {
     pub(crate) attempts: u32,
     /// Whether a call of the stage may have had an effect that is not recorded.
     pub(crate) is_uncertain: bool,
+    /// Whether the provider may have created a resource whose response is lost.
+    pub(crate) has_lost_response: bool,
     /// The team's server that gets the request for the resource.
     pub(crate) server: Option<String>,
     /// Whether the operation created the resource.
@@ -69,10 +71,12 @@ pub(crate) struct Progress {
     pub(crate) deployment: Option<DeploymentId>,
     /// What to report if that deployment succeeds.
     pub(crate) messages: Vec<OperationMessage>,
-    /// The resource before its rotation, removal or move.
+    /// The resource before its rotation, removal or move, or the one that the operation's resource replaces.
     pub(crate) before: Option<Resource>,
+    /// The passwords of the read-only logins of `before` and of the operation's resource.
+    pub(crate) readers: [Option<String>; 2],
     pub(crate) moving: Option<Move>,
-    /// Whether a rotation has yet to search for copies of the old password.
+    /// Whether a rotation or a move has yet to search for copies of the old credentials.
     pub(crate) has_unsettled_copies: bool,
     /// The database of a compose project that the operation's resource replaces, and the name of its service.
     pub(crate) switched: Option<(Resource, String)>,
@@ -128,7 +132,7 @@ pub(crate) fn reserved(request: &OperationRequest, report: &Operation) -> Vec<St
 pub(crate) async fn save(
     change: &Change<'_>,
     operation: &Unfinished,
-    waits_for: &[DeploymentId],
+    waits_for: &[String],
 ) -> Result<()> {
     let query = "UPDATE operations SET report = $2, progress = $3, resources = $4, \
          waits_for = $5::text[]::uuid[], finished_at = CASE WHEN $3::jsonb IS NULL THEN now() END \
@@ -137,7 +141,7 @@ pub(crate) async fn save(
     let progress =
         report.finished_at.is_none().then_some(OPERATION_PROGRESS.encrypt(change, progress)?);
     let values = params! {
-        report.id.as_str(), Json(report), progress, reserved(request, report), rows::texts(waits_for),
+        report.id.as_str(), Json(report), progress, reserved(request, report), waits_for,
     };
     execute(change.tx(), query, values).await
 }
@@ -183,8 +187,16 @@ pub(crate) async fn same(
 /// The operation that changes one of these resources, or else the last one that did.
 pub(crate) async fn latest_of(db: &impl Db, resources: &[String]) -> Result<Option<Operation>> {
     let query = "SELECT report FROM operations WHERE resources && $1 \
-         ORDER BY finished_at IS NOT NULL, created_at DESC LIMIT 1";
+         ORDER BY CASE WHEN finished_at IS NULL THEN created_at END, created_at DESC LIMIT 1";
     first(db, query, &[&resources], report).await
+}
+
+/// Whether the operation is a rotation that was queued behind a move which has not finished.
+pub(crate) async fn follows_move(db: &impl Db, id: &OperationId) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT 1 FROM operations AS own JOIN operations AS other USING (resources) \
+         WHERE own.id = $1::text::uuid AND own.request ->> 'kind' = 'rotate' \
+           AND other.request ->> 'kind' = 'move' AND other.finished_at IS NULL)";
+    scalar(db, query, &[&id.as_str()]).await
 }
 
 /// The number of running operations in the app's team.

@@ -6,6 +6,7 @@
 
 pub(crate) mod ages;
 mod autoscaling;
+mod backup_setup;
 pub(crate) mod chain;
 mod cleanup;
 mod compose;
@@ -21,8 +22,10 @@ pub(crate) mod messages;
 mod observation;
 mod operation;
 mod probe;
+mod queued_rotation;
 pub(crate) mod requests;
 mod restore;
+mod runner;
 mod status;
 mod traffic;
 mod view;
@@ -254,9 +257,19 @@ impl Worker {
                 cleanup::perform(self, claim, files, deletion.as_ref()).await
             }
             Task::DomainMigration => domain_migration::perform(self, claim).await,
-            Task::Compose { id } => Box::pin(compose::perform(self, claim, id)).await,
-            Task::Operation { id } => Box::pin(operation::perform(self, claim, id)).await,
-            Task::Restore { id } => Box::pin(restore::perform(self, claim, id)).await,
+            Task::Compose { id } => {
+                Box::pin(runner::perform::<compose::Unfinished>(self, claim, id)).await
+            }
+            Task::Operation { id } if queued_rotation::postpone(self, claim, id).await? => Ok(()),
+            Task::Operation { id } => {
+                Box::pin(runner::perform::<operation::Unfinished>(self, claim, id)).await
+            }
+            Task::Restore { id } | Task::RestoreUndo { id } => {
+                Box::pin(runner::perform::<restore::Unfinished>(self, claim, id)).await
+            }
+            Task::BackupSetup { id } => {
+                Box::pin(runner::perform::<backup_setup::Unfinished>(self, claim, id)).await
+            }
             Task::VolumeMove { id } => Box::pin(volume_move::perform(self, claim, id)).await,
         }
     }

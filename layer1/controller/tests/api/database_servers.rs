@@ -444,6 +444,11 @@ async fn only_a_server_without_resources_is_deleted() {
     let refused = cluster.delete("/teams/blue").await;
     assert!(refused.status == 409 && refused.body.contains(&blue), "{refused:?}");
     world.change("bank", OperationKind::Remove, &bank).await;
+    let refused = api.delete_team("blue").await.unwrap_err();
+    assert_eq!(refused.api().unwrap().reason(), Some(controller_api::REASON_RESTORABLE_DATABASES));
+    assert_eq!(api.removed_resources("postgres").await.unwrap().len(), 1);
+    // Once the removed database has expired, nothing is lost.
+    world.providers.lock().removed.clear();
     cluster.delete("/teams/blue").await.ok();
     assert_eq!(api.team_servers().await.unwrap(), []);
     eventually("the server is deleted", async || api.app(&blue).await.is_err()).await;

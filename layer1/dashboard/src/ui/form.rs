@@ -9,6 +9,7 @@ use askama::filters::HtmlSafe;
 
 use super::Command;
 use super::field::Field;
+use crate::error::Error;
 use crate::page::{Failure, PublicPage};
 
 #[derive(Clone)]
@@ -66,6 +67,14 @@ impl<'a> Form<'a> {
     /// The field in which the visitor types `name` to confirm a destructive action.
     pub(crate) fn confirm_field(&self, name: impl Display) -> Field {
         self.field("confirm", format!("Type {name} to confirm")).required()
+    }
+
+    /// Whether the controller has refused the form for this reason, which the visitor can then override.
+    pub(crate) fn was_refused_for(&self, reason: &str) -> bool {
+        self.failure.is_some_and(|failure| {
+            matches!(&failure.error, Error::Controller(error)
+                if error.api().is_some_and(|api| api.reason() == Some(reason)))
+        })
     }
 
     /// Whether the form has failed with a value in this field. A password field does not show it again.

@@ -70,3 +70,37 @@ async fn files_are_added_edited_and_removed() {
     assert_eq!(post("/%2Fetc%2Fdos.ini/remove", "").await, 303);
     assert_eq!(api.files("shop").await.unwrap().len(), 1);
 }
+
+#[tokio::test]
+async fn a_change_of_team_says_what_remains_and_protects_removed_databases() {
+    use controller_api::{OperationKind, OperationRequest};
+
+    let site = Site::start().await;
+    let cluster = &site.cluster;
+    let api = cluster.api();
+    cluster.team_app("old", "shop").await;
+    let _server = cluster.team_server("old", "17").await;
+    let add = OperationRequest::new(OperationKind::Add, "postgres");
+    let added = api.start_operation("shop", &add).await.unwrap();
+    let id = api.follow_operation(added, |_| {}).await.unwrap().resource.unwrap();
+    let admin = site.login("ada", "cluster-admin", On::Cluster).await;
+    assert!(admin.get("/apps/shop/settings").await.body.contains("rotate_passwords"));
+    let fields =
+        [("_page", "/apps/shop/settings"), ("team", "default"), ("rotate_passwords", "on")];
+    let page = admin.post("/apps/shop/move", &fields).await.body;
+    assert!(
+        page.contains("stays on a server of team") && page.contains("change those secrets"),
+        "{page}"
+    );
+    let rotation = api.operations("shop").await.unwrap().remove(0);
+    assert_eq!(api.follow_operation(rotation, |_| {}).await.unwrap().kind, OperationKind::Rotate);
+
+    let remove = OperationRequest::for_resource(OperationKind::Remove, "postgres", &id);
+    let removal = api.start_operation("shop", &remove).await.unwrap();
+    assert_eq!(api.follow_operation(removal, |_| {}).await.unwrap().error, None);
+    let refused =
+        admin.post("/teams/old/delete", &[("_page", "/teams/old"), ("confirm", "old")]).await;
+    assert!(refused.body.contains(r#"name="destroy""#), "{refused:?}");
+    let done = admin.post("/teams/old/delete", &[("confirm", "old"), ("destroy", "on")]).await;
+    assert_eq!(done.status, 303, "{done:?}");
+}

@@ -162,6 +162,7 @@ struct ControllerResponse {
     databases: Vec<AppDatabase>,
     versions: Vec<ServerVersion>,
     shared_databases: Vec<SharedDatabase>,
+    exposed_databases: Vec<controller_api::ExposedDatabase>,
     receivers: Vec<FailingReceiver>,
     plain_http_clients: Vec<controller_api::PlainHttpClient>,
     is_held: bool,
@@ -199,6 +200,7 @@ async fn query_controller(
         backups: backups::observe(&client, &apps, is_continuous).await,
         databases: databases::observe(&controller, &apps, &desired).await,
         shared_databases: databases::shared(&controller, &apps).await,
+        exposed_databases: controller.exposed_databases().await.unwrap_or_default(),
         receivers: receivers::observe(&controller, &apps).await,
         plain_http_clients: controller.plain_http_clients().await.unwrap_or_default(),
         is_held: controller.hold().await.is_ok_and(|hold| hold.held),
@@ -221,6 +223,7 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
         databases,
         versions,
         shared_databases,
+        exposed_databases,
         receivers,
         plain_http_clients,
         secrets,
@@ -232,6 +235,7 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
     report.platform.app_databases = databases;
     report.platform.server_versions = versions;
     report.platform.shared_databases = shared_databases;
+    report.platform.exposed_databases = exposed_databases;
     report.platform.backups = backups;
     apply_renames(report, &apps);
     report.platform.teams = apps.iter().map(|app| (app.name.clone(), app.network_team())).collect();

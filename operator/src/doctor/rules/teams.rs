@@ -1,7 +1,8 @@
-//! Hosts and jobs for which the isolation of teams does not hold, and jobs outside their app's group.
+//! Hosts, jobs and databases for which the isolation of teams does not hold, and jobs outside their app's group.
 
 use std::collections::BTreeMap;
 
+use controller_api::ExposedDatabase;
 use host_api::DEFAULT_TEAM;
 
 use crate::doctor::finding::Finding;
@@ -14,6 +15,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
     all.extend(wrong_team(report));
     all.extend(wrong_group(report));
     all.extend(privileged_servers(report));
+    all.extend(report.platform.exposed_databases.iter().flat_map(exposed_database));
     all
 }
 
@@ -94,4 +96,31 @@ fn wrong_group(report: &ClusterReport) -> Vec<Finding> {
         .or_if("for a one-off job", format!("flynn -a {app} kill {job}"))
     };
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(finding).collect()
+}
+
+/// What a former team keeps of a database after its app has moved.
+fn exposed_database(database: &ExposedDatabase) -> Vec<Finding> {
+    let ExposedDatabase { app, team, provider, .. } = database;
+    let subject = format!("the {} of app {app}", database.label());
+    let command = format!("flynn -a {app} team move {team}");
+    let mut found = Vec::new();
+    if let Some(other) = &database.server_team {
+        let finding = Finding::warning(
+            "database-wrong-team",
+            format!("{subject} is on a server of team {other}"),
+        )
+        .why("that team can read the server's log, which may quote statements and data");
+        found.push(finding.next(match database.can_move() {
+            true => format!("{command} --move-databases"),
+            false => format!("flynn -a {app} resource add {provider} --as NAME"),
+        }));
+    }
+    if !database.password_teams.is_empty() {
+        let teams = database.password_teams.join(", ");
+        let seen = format!("{subject} has the password that it had in team {teams}");
+        let finding = Finding::warning("password-former-team", seen)
+            .why("members and apps of that team may still be able to read and change the data");
+        found.push(finding.next(format!("{command} --rotate-passwords")));
+    }
+    found
 }

@@ -1,9 +1,10 @@
 //! The layers of the controller: a top-level module may use only those below it, so there is no cycle between them.
+//! The modules of [`ACYCLIC`] have no fixed order, but no cycle either.
 //!
 //! The check follows every path that begins with `crate`, `super` or `self`, in imports and in code. It does not see
 //! calls of methods, so a method that a higher layer adds to a lower layer's type is not covered.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::tokens::{Token, tokenize};
 use super::tree::Tree;
@@ -25,9 +26,17 @@ const LAYERS: [&str; 11] = [
     "server",
 ];
 
-/// Every use of a higher layer or of the crate's root, and every difference between [`LAYERS`] and the modules.
+/// The layer whose modules must not form a cycle. Its root may use all of them, and they may use its root.
+const ACYCLIC: &str = "apps";
+
+/// For each module of [`ACYCLIC`], the others that it uses, each with the place of its first use.
+type Uses<'a> = BTreeMap<&'a str, BTreeMap<&'a str, String>>;
+
+/// Every use of a higher layer or of the crate's root, every cycle, and every difference between [`LAYERS`] and the modules.
 pub(super) fn violations(tree: &Tree) -> Vec<String> {
-    let (mut found, mut modules) = (Vec::new(), BTreeSet::new());
+    let mut found = Vec::new();
+    let mut modules = BTreeSet::new();
+    let mut uses = Uses::new();
     for (file, text) in tree.files() {
         let Some(path) = file.strip_prefix(SOURCE).and_then(|it| it.strip_suffix(".rs")) else {
             continue;
@@ -40,7 +49,16 @@ pub(super) fn violations(tree: &Tree) -> Vec<String> {
         }
         let module = Vec::from_iter(path.strip_suffix("/mod").unwrap_or(path).split('/'));
         let Some(own) = layer(module[0]) else { continue };
-        for Token { text: name, line } in root_names(&tokens, module.len()) {
+        for Path { segments, line } in paths(&tokens, &module) {
+            if let ([ACYCLIC, from, ..], [ACYCLIC, to, ..]) = (&module[..], &segments[..])
+                && from != to
+            {
+                uses.entry(*from)
+                    .or_default()
+                    .entry(*to)
+                    .or_insert_with(|| format!("{file}:{line}"));
+            }
+            let Some(&name) = segments.first() else { continue };
             let problem = match layer(name) {
                 Some(used) if used <= own => continue,
                 Some(_) => format!("{} must not use {name}, which is a higher layer", module[0]),
@@ -58,25 +76,71 @@ pub(super) fn violations(tree: &Tree) -> Vec<String> {
         };
         found.push(format!("{SOURCE}lib.rs: {problem} LAYERS in {}", file!()));
     }
+    found.extend(cycles(&uses));
     found
+}
+
+/// Describes the shortest cycles, so that one wrong import is not reported for every module that it affects.
+fn cycles(uses: &Uses<'_>) -> Vec<String> {
+    let mut all = Vec::from_iter(uses.keys().filter_map(|module| shortest_cycle(uses, module)));
+    all.sort_by_key(Vec::len);
+    let mut reported = BTreeSet::new();
+    let mut found = Vec::new();
+    for cycle in all {
+        if cycle.iter().any(|module| reported.contains(module)) {
+            continue;
+        }
+        let steps = cycle
+            .windows(2)
+            .map(|pair| format!("{} uses {} ({})", pair[0], pair[1], uses[pair[0]][pair[1]]));
+        let steps = Vec::from_iter(steps).join(", ");
+        found.push(format!("{SOURCE}{ACYCLIC}: its modules form a cycle: {steps}"));
+        reported.extend(cycle);
+    }
+    found
+}
+
+/// The modules on the shortest way from `start` back to it, including both ends.
+fn shortest_cycle<'a>(uses: &Uses<'a>, start: &'a str) -> Option<Vec<&'a str>> {
+    let mut visited = BTreeSet::new();
+    let mut ways = VecDeque::from([vec![start]]);
+    while let Some(way) = ways.pop_front() {
+        for &next in uses.get(way.last()?).into_iter().flat_map(BTreeMap::keys) {
+            let longer = [&way[..], &[next]].concat();
+            if next == start {
+                return Some(longer);
+            }
+            if visited.insert(next) {
+                ways.push_back(longer);
+            }
+        }
+    }
+    None
 }
 
 fn layer(name: &str) -> Option<usize> {
     LAYERS.iter().position(|layer| *layer == name)
 }
 
-/// The names that a file looks up in the crate's root. `depth` is the number of segments in its module's path.
-fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
-    // Each open brace has an entry, which says whether it belongs to an inline module.
-    let (mut found, mut braces) = (Vec::new(), Vec::new());
+/// A path from the crate's root.
+struct Path<'a> {
+    segments: Vec<&'a str>,
+    line: usize,
+}
+
+/// The paths in the file of `module` that begin with `crate`, `super` or `self`.
+fn paths<'a>(tokens: &[Token<'a>], module: &[&'a str]) -> Vec<Path<'a>> {
+    // Each open brace has an entry, which has a name if it belongs to an inline module.
+    let mut braces = Vec::new();
+    let mut found = Vec::new();
     for (at, token) in tokens.iter().enumerate() {
         let before = |distance| at.checked_sub(distance).map(|at: usize| tokens[at].text);
         match token.text {
-            "{" => braces.push(before(2) == Some("mod")),
+            "{" => braces.push(before(1).filter(|_| before(2) == Some("mod"))),
             "}" => _ = braces.pop(),
             "crate" | "super" | "self" if before(1) != Some("::") => {
-                let inline = braces.iter().filter(|is_module| **is_module).count();
-                follow(&tokens[at..], depth + inline, &mut found);
+                let scope = module.iter().chain(braces.iter().flatten()).copied().collect();
+                follow(&tokens[at..], scope, &mut found);
             }
             _ => {}
         }
@@ -84,22 +148,26 @@ fn root_names<'a>(tokens: &[Token<'a>], depth: usize) -> Vec<Token<'a>> {
     found
 }
 
-/// Follows the rest of a path from a module at `depth`. The root has the depth 0.
-fn follow<'a>(tokens: &[Token<'a>], depth: usize, found: &mut Vec<Token<'a>>) {
+/// Follows the rest of a path from the module `segments`.
+fn follow<'a>(tokens: &[Token<'a>], mut segments: Vec<&'a str>, found: &mut Vec<Path<'a>>) {
     let [first, rest @ ..] = tokens else { return };
-    let depth = match first.text {
-        "crate" => 0,
-        "super" => depth.saturating_sub(1),
-        "self" => depth,
-        "{" => return group_items(tokens).into_iter().for_each(|item| follow(item, depth, found)),
-        _ => return found.extend((depth == 0).then_some(*first)),
-    };
+    match first.text {
+        "crate" => segments.clear(),
+        "super" => _ = segments.pop(),
+        "self" => {}
+        "{" => {
+            let items = group_items(tokens).into_iter();
+            return items.for_each(|item| follow(item, segments.clone(), found));
+        }
+        name => segments.push(name),
+    }
     match rest {
-        [Token { text: "::", .. }, rest @ ..] => follow(rest, depth, found),
+        [Token { text: "::", .. }, rest @ ..] => return follow(rest, segments, found),
         // An alias of the root would hide the paths that begin with it.
-        [Token { text: "as", .. }, alias, ..] if depth == 0 => found.push(*alias),
+        [Token { text: "as", .. }, alias, ..] if segments.is_empty() => segments.push(alias.text),
         _ => {}
     }
+    found.push(Path { segments, line: first.line });
 }
 
 /// The tokens from the start of each item of the group in braces with which `tokens` begin.
@@ -179,6 +247,31 @@ mod tests {
             let found = check(&LAYERS, "server/mod.rs", text);
             let want = format!("`{name}` in the crate's root is not a layer");
             assert!(matches!(&found[..], [only] if only.contains(&want)), "{text}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn a_cycle_among_the_modules_of_apps_is_reported_once() {
+        let check = |last: &str| {
+            let lib = LAYERS.map(|name| format!("mod {name};\n")).concat();
+            let files = [
+                ("lib.rs", lib.as_str()),
+                ("apps/mod.rs", "use self::{a, b, c};"),
+                ("apps/a.rs", "use super::b; use crate::apps::helper;"),
+                ("apps/b/mod.rs", "use crate::apps::{b::inner, c::{self, C}};"),
+                ("apps/c/inner.rs", last),
+            ];
+            violations(&Tree::new(
+                files.map(|(path, text)| (format!("{SOURCE}{path}"), text.to_owned())).into(),
+            ))
+        };
+        assert_eq!(check("use super::a; use crate::store::a;"), [""; 0]);
+        let want = format!(
+            "{SOURCE}apps: its modules form a cycle: a uses b ({SOURCE}apps/a.rs:1), \
+             b uses c ({SOURCE}apps/b/mod.rs:1), c uses a ({SOURCE}apps/c/inner.rs:1)"
+        );
+        for text in ["use super::super::a;", "fn f() { crate::apps::a::run() }"] {
+            assert_eq!(check(text), [want.as_str()], "{text}");
         }
     }
 

@@ -5,7 +5,7 @@ use kit_http::{ClientError, Ignored, Request};
 
 use super::{Client, path};
 use crate::{
-    AppAccess, AppMove, Dashboard, FirstAdmin, Grant, GrantUpdate, Invitation,
+    AppAccess, AppMove, Dashboard, ExposedDatabase, FirstAdmin, Grant, GrantUpdate, Invitation,
     InvitationAcceptance, InvitationCode, InvitationDetails, IssuedInvitation, IssuedToken, Login,
     MovedApp, NewInvitation, NewTeam, NewToken, OtherCredentials, PasswordChange, PasswordProof,
     RecoveryCodes, RemovedRole, SetupLink, Team, Token, TotpCode, TotpEnrollment, User, Whoami,
@@ -149,6 +149,11 @@ impl Client {
         self.http.delete(&path(&["teams", team])).await
     }
 
+    /// Like [`Self::delete_team`], even if that destroys removed databases of other teams' apps.
+    pub async fn delete_team_confirmed(&self, team: &str) -> Result<()> {
+        self.http.delete(&format!("{}?confirm=true", path(&["teams", team]))).await
+    }
+
     pub async fn set_team_member(
         &self,
         team: &str,
@@ -203,7 +208,17 @@ impl Client {
 
     /// Moves an app to another team.
     pub async fn move_app(&self, app: &str, team: &str) -> Result<MovedApp> {
-        self.http.put_json(&path(&["apps", app, "team"]), &AppMove { team: team.to_owned() }).await
+        self.move_app_with(app, &AppMove { team: team.to_owned(), ..AppMove::default() }).await
+    }
+
+    /// Like [`Self::move_app`], and starts the requested operations, also if the app is already in the team.
+    pub async fn move_app_with(&self, app: &str, request: &AppMove) -> Result<MovedApp> {
+        self.http.put_json(&path(&["apps", app, "team"]), request).await
+    }
+
+    /// The databases of all apps to which a former team still has access.
+    pub async fn exposed_databases(&self) -> Result<Vec<ExposedDatabase>> {
+        self.http.get_json("/exposed-databases").await
     }
 
     /// The tokens and sessions that the caller may revoke.

@@ -8,7 +8,7 @@ use crate::error::{Error, Result};
 use crate::store;
 
 /// Fails if `release` lacks a process type that has jobs and a route, unless another type takes over its service.
-pub(super) async fn check_routed_types(
+pub(crate) async fn check_routed_types(
     db: &impl GenericClient,
     app: &App,
     release: &Release,

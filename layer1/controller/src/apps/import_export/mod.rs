@@ -37,8 +37,10 @@ pub(crate) async fn database_tools(
     // A client that has only a database's URL sends the service in its host name.
     let servers = crate::apps::resources::servers::behind_alias(&client, servers).await?;
     let servers = store::apps::find(&client, &servers).await?;
-    let release =
-        servers.release.as_ref().filter(|_| crate::apps::releases::has_console_image(&servers));
+    let release = servers
+        .release
+        .as_ref()
+        .filter(|_| crate::apps::release_lookup::has_console_image(&servers));
     let release = store::releases::find(&client, release.ok_or(Error::NotFound)?.as_str()).await?;
     Ok(Json(Release { id: release.id, artifacts: release.artifacts, ..Release::default() }))
 }

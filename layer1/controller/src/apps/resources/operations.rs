@@ -10,7 +10,7 @@ use controller_api::{
     Resource, Role, Timestamp,
 };
 use kit_http::{ApiError, Json, Query};
-use kit_ids::{OperationId, ResourceId};
+use kit_ids::{AppId, OperationId, ResourceId};
 use kit_pg::GenericClient;
 use serde_json::json;
 
@@ -57,7 +57,19 @@ pub(crate) async fn queue(
     caller: &Caller,
     author: &Author,
     app: &App,
+    request: OperationRequest,
+) -> Result<Operation> {
+    queue_after(change, caller, author, app, request, None).await
+}
+
+/// Like [`queue`]. A rotation may follow `earlier`, a move of its resource, for which the worker lets it wait.
+pub(crate) async fn queue_after(
+    change: &Change<'_>,
+    caller: &Caller,
+    author: &Author,
+    app: &App,
     mut request: OperationRequest,
+    earlier: Option<&Operation>,
 ) -> Result<Operation> {
     let (db, id) = (change.tx(), store::apps::id(app)?);
     let provider = find_provider(db, &request.provider).await?;
@@ -109,7 +121,9 @@ pub(crate) async fn queue(
         created_at: Timestamp(chrono::Utc::now()),
         finished_at: None,
     };
-    refuse_busy(db, &store::operations::reserved(&request, &report)).await?;
+    if earlier.is_none() {
+        refuse_busy(db, &store::operations::reserved(&request, &report)).await?;
+    }
     if store::operations::running_in_team(db, &id).await? >= MAX_RUNNING {
         let text = format!(
             "a team can run at most {MAX_RUNNING} operations at a time: try again when one has finished"
@@ -169,10 +183,13 @@ pub(crate) async fn get(
 }
 
 fn shown(visible: &Visible, mut operation: Operation) -> Operation {
-    let is_visible = |app| visible.can(app, Role::Viewer);
-    let messages = operation.messages.iter().filter(|it| it.app.as_ref().is_none_or(is_visible));
-    operation.messages = messages.cloned().collect();
+    operation.messages.retain(|it| shows_message(visible, it.app.as_ref()));
     operation
+}
+
+/// Whether a caller gets a message about this app. An operation also changes other apps that use its resource.
+pub(crate) fn shows_message(visible: &Visible, app: Option<&AppId>) -> bool {
+    app.is_none_or(|app| visible.can(app, Role::Viewer))
 }
 
 pub(crate) async fn find_provider(db: &impl GenericClient, name: &str) -> Result<Provider> {

@@ -1,13 +1,15 @@
 //! Moves an app to another team. Its own grants, tokens and invitations move with it.
 
 mod checks;
+mod databases;
+mod warnings;
 
-use access::{Role, Scope};
+use access::Role;
 use axum::extract::Path;
-use controller_api::{App, AppMove, EventType, MovedApp};
+use controller_api::{AppMove, EventType, ExposedDatabase, MovedApp};
 use kit_http::{ApiError, Json};
-use kit_pg::GenericClient;
 
+use crate::apps::author::Author;
 use crate::apps::quotas;
 use crate::error::Result;
 use crate::identity::accounts::{begin, scope};
@@ -22,14 +24,20 @@ use crate::store::change::Op;
 pub(crate) async fn put(
     controller: Controller,
     caller: Caller,
+    author: Author,
     Path(app): Path<String>,
-    JsonBody(AppMove { team }): JsonBody<AppMove>,
+    JsonBody(request): JsonBody<AppMove>,
 ) -> Result<Json<MovedApp>> {
+    let team = request.team.clone();
     let mut client = controller.client().await?;
     let mut change = begin(&mut client, Some(&caller)).await?;
     let id = store::apps::id(&scope::app(change.tx(), &caller, &app, Role::Admin).await?)?;
     // Changes of routes take this lock first, and then refer to their app's row.
     store::routes::lock(&change).await?;
+    if request.move_databases || request.rotate_passwords {
+        // The start of another operation takes this lock first too.
+        store::operations::lock_starts(&change).await?;
+    }
     let old = store::apps::lock(&change, &id).await?;
     let old_team = old.team_name().to_owned();
     if caller.rights.role_on_team(&old_team) < Some(Role::Admin) {
@@ -37,37 +45,29 @@ pub(crate) async fn put(
         return Err(ApiError::forbidden(text).into());
     }
     scope::team(change.tx(), &caller, &team, Role::Admin).await?;
-    if team == old_team {
-        return Ok(Json(MovedApp { app: old, old_team, warnings: Vec::new() }));
+    let is_moved = team != old_team;
+    if is_moved {
+        audit::note("old_team", &old_team);
+        audit::add_team(&old_team);
+        checks::check(&controller, &change, &caller, &old, &team).await?;
+        store::teams::move_app(&change, &id, &team).await?;
+        quotas::check_moved_app(&change, &id).await?;
+        store::former_teams::record(&change, &id, &old_team).await?;
     }
-    audit::note("old_team", &old_team);
-    checks::check(&controller, &change, &caller, &old, &team).await?;
-    store::teams::move_app(&change, &id, &team).await?;
-    quotas::check_moved_app(&change, &id).await?;
     let app = store::apps::find(change.tx(), id.as_str()).await?;
-    let warnings = warnings(change.tx(), &app, &old_team).await?;
-    change.announce(Some(&id), EventType::App, &id, Op::Update, &app)?;
+    let mut exposed = store::former_teams::exposed(change.tx(), Some(&id)).await?;
+    let started = databases::secure(&change, &caller, &author, &app, &request, &mut exposed);
+    let operations = Box::pin(started).await?;
+    let mut warnings = warnings::of_databases(&app, &exposed);
+    if is_moved {
+        warnings.extend(warnings::of_app(change.tx(), &app, &old_team).await?);
+        change.announce(Some(&id), EventType::App, &id, Op::Update, &app)?;
+    }
     change.commit().await?;
-    Ok(Json(MovedApp { app, old_team, warnings }))
+    Ok(Json(MovedApp { app, old_team, warnings, exposed, operations }))
 }
 
-async fn warnings(db: &impl GenericClient, app: &App, old_team: &str) -> Result<Vec<String>> {
-    let id = store::apps::id(app)?;
-    let mut warnings = Vec::new();
-    if store::teams::has_running_jobs(db, &id).await? {
-        warnings.push(format!(
-            "running jobs stay in the network of team {old_team:?} until they are replaced: run \
-             `flynn -a {} restart`",
-            app.name
-        ));
-    }
-    let has_tokens =
-        store::tokens::reaching(db, app).await?.iter().any(|token| token.app.is_some());
-    if has_tokens || !store::grants::of_scope(db, &Scope::App(id)).await?.is_empty() {
-        warnings.push(format!(
-            "roles and tokens on the app itself still apply: review them with `flynn -a {} access`",
-            app.name
-        ));
-    }
-    Ok(warnings)
+/// `GET /exposed-databases`
+pub(crate) async fn list_exposed(controller: Controller) -> Result<Json<Vec<ExposedDatabase>>> {
+    store::former_teams::exposed(&controller.client().await?, None).await.map(Json)
 }

@@ -191,12 +191,7 @@ pub(crate) async fn check_rights(
 
 /// An older controller drops the name from the releases that it passes to the scheduler.
 async fn refuse_during_update(change: &Change<'_>) -> Result<()> {
-    let Some(controller) = optional(store::apps::find(change.tx(), "controller").await)? else {
-        return Ok(());
-    };
-    if controller.is_system()
-        && (controller.is_updating() || store::deployments::is_running(change, &controller).await?)
-    {
+    if store::deployments::is_controller_updating(change).await? {
         let text = "cannot add a shared volume while the controller is being deployed: try again afterwards";
         return Err(ApiError::conflict(text).into());
     }

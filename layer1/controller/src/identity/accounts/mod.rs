@@ -83,6 +83,6 @@ fn not_found(kind: &str, name: &str) -> Error {
 }
 
 /// The response `{}`.
-fn done() -> Json<Value> {
+pub(crate) fn done() -> Json<Value> {
     Json(serde_json::json!({}))
 }

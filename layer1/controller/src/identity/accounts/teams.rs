@@ -1,13 +1,12 @@
-//! Creates, lists and deletes teams.
+//! Creates and lists teams. `apps::deletion::teams` deletes them.
 
 use access::Role;
 use axum::extract::Path;
-use controller_api::{DEFAULT_TEAM, NewTeam, Team};
+use controller_api::{NewTeam, Team};
 use kit_http::{ApiError, Json};
-use serde_json::Value;
 
-use super::{begin, done, input, not_found, scope};
-use crate::error::{Error, Result};
+use super::{begin, input, not_found};
+use crate::error::Result;
 use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::request::JsonBody;
@@ -68,6 +67,7 @@ pub(crate) async fn create(
 ) -> Result<Json<Team>> {
     input::team_name(&name)?;
     audit::note("team", &name);
+    audit::add_team(&name);
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
     let Some(created_at) = store::teams::insert(&change, &name).await? else {
@@ -81,55 +81,4 @@ pub(crate) async fn create(
     change.commit().await?;
     let role = caller.rights.role_on_team(&name).unwrap_or(Role::ClusterAdmin);
     Ok(Json(Team { name, role, apps: Vec::new(), members: Vec::new(), created_at }))
-}
-
-/// `DELETE /teams/T`
-pub(crate) async fn delete(
-    controller: Controller,
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<Json<Value>> {
-    if name == DEFAULT_TEAM {
-        return Err(Error::invalid(format!("the team {name:?} cannot be deleted")));
-    }
-    let mut client = controller.client().await?;
-    let change = begin(&mut client, Some(&caller)).await?;
-    let scope = scope::team(change.tx(), &caller, &name, Role::Admin).await?;
-    store::team_servers::lock(&change).await?;
-    let apps = store::teams::lock_and_count_apps(&change, &name).await?;
-    let members = store::grants::of_scope(change.tx(), &scope).await?.len();
-    if apps > 0 || members > 0 {
-        let text = format!(
-            "team {name:?} is not empty (apps: {apps}, members: {members}): move or delete its apps and \
-             remove its members first"
-        );
-        return Err(ApiError::conflict(text).into());
-    }
-    if store::groups::count(change.tx(), &name).await? > 0 {
-        let text = format!("team {name:?} still has groups: delete them with `flynn group remove`");
-        return Err(ApiError::conflict(text).into());
-    }
-    if !store::variables::of_team(change.tx(), &name).await?.is_empty() {
-        let text = format!(
-            "team {name:?} still has shared variables: remove them with `flynn env shared unset`"
-        );
-        return Err(ApiError::conflict(text).into());
-    }
-    // The controller deletes marked servers within seconds, with the removed databases that they keep.
-    for server in store::team_servers::list(change.tx()).await? {
-        if server.team_name() != name {
-            continue;
-        }
-        if !store::team_servers::resources(change.tx(), &server.name).await?.is_empty() {
-            let text = format!(
-                "team {name:?} still has databases on its server {}: remove them, or move them to the teams of their apps",
-                server.name
-            );
-            return Err(ApiError::conflict(text).into());
-        }
-        store::team_servers::mark_removed(&change, &store::apps::id(&server)?).await?;
-    }
-    store::teams::delete(&change, &name).await?;
-    change.commit().await?;
-    Ok(done())
 }

@@ -1,4 +1,4 @@
-//! Unit tests of `apps::releases::namespace`.
+//! Unit tests of `apps::services::namespace`.
 
 use controller::internals::service_namespace::contains;
 use controller_api::App;

@@ -2,7 +2,7 @@
 
 use axum::Router;
 use axum::extract::Path;
-use controller_api::{GrantUpdate, REASON_UNVERIFIED_USER};
+use controller_api::GrantUpdate;
 use kit_http::routing::post;
 
 use super::Scope;
@@ -10,21 +10,13 @@ use crate::Routes;
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::Page;
-use crate::ui::{self, Form};
+use crate::ui;
 
 pub(super) fn routes() -> Routes {
     Router::new()
         .route("/grants/{scope}", post(add))
         .route("/grants/{scope}/{user}/set", post(change))
         .route("/grants/{scope}/{user}/remove", post(remove))
-}
-
-/// Whether the controller refused the form until the visitor vouches for the account.
-pub(super) fn needs_vouching(form: &Form<'_>) -> bool {
-    form.failure.is_some_and(|failure| {
-        matches!(&failure.error, Error::Controller(error)
-            if error.api().is_some_and(|api| api.reason() == Some(REASON_UNVERIFIED_USER)))
-    })
 }
 
 async fn add(page: Page, Path(scope): Path<String>, fields: Fields) -> Result<Done> {

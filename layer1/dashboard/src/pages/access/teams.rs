@@ -174,6 +174,9 @@ async fn set_quota(Api(api): Api, Path(team): Path<String>, fields: Fields) -> R
 
 async fn delete(Api(api): Api, Path(team): Path<String>, fields: Fields) -> Result<Done> {
     fields.confirm(&team)?;
-    api.delete_team(&team).await?;
+    match fields.has("destroy") {
+        true => api.delete_team_confirmed(&team).await?,
+        false => api.delete_team(&team).await?,
+    }
     Ok(Done::notice(format!("The team {team} was deleted.")).go_to("/teams"))
 }

@@ -415,11 +415,17 @@ async fn rename(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resul
 }
 
 async fn move_to_team(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
-    let moved = api.move_app(&app, fields.required("team")?).await.map_err(Error::at("team"))?;
-    Ok(with_warnings(
-        format!("The app now belongs to the team {}.", moved.app.team_name()),
-        &moved.warnings,
-    ))
+    let request = controller_api::AppMove {
+        team: fields.required("team")?.to_owned(),
+        move_databases: fields.has("move_databases"),
+        rotate_passwords: fields.has("rotate_passwords"),
+    };
+    let moved = api.move_app_with(&app, &request).await.map_err(Error::at("team"))?;
+    let mut text = format!("The app now belongs to the team {}.", moved.app.team_name());
+    if !moved.operations.is_empty() {
+        text += " The operations on its databases have started.";
+    }
+    Ok(with_warnings(text, &moved.warnings))
 }
 
 async fn delete(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {

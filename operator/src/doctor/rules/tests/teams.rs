@@ -53,3 +53,25 @@ fn a_teams_database_server_with_a_system_job() {
         check(3, change, expected);
     }
 }
+
+#[test]
+fn databases_that_a_former_team_can_reach() {
+    let moved = "warning database-wrong-team flynn -a shop team move retail --move-databases";
+    let replaced = "warning database-wrong-team flynn -a shop resource add redis --as NAME";
+    let rotated = "warning password-former-team flynn -a shop team move retail --rotate-passwords";
+    for (provider, is_on_former_server, expected) in
+        [("postgres", true, moved), ("redis", true, replaced), ("redis", false, rotated)]
+    {
+        let change = |report: &mut ClusterReport| {
+            report.platform.exposed_databases.push(controller_api::ExposedDatabase {
+                app: "shop".to_owned(),
+                team: "retail".to_owned(),
+                provider: provider.to_owned(),
+                resource: kit_ids::ResourceId::random(),
+                server_team: is_on_former_server.then(|| "old".to_owned()),
+                password_teams: Vec::from_iter((!is_on_former_server).then(|| "old".to_owned())),
+            });
+        };
+        check(3, change, expected);
+    }
+}

@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use controller_api::{Provider, RemovedResource};
 use futures_util::StreamExt as _;
+use kit_pg::GenericClient;
 
 use super::{Server, has_own_providers};
 use crate::apps::resources::provisioning;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::state::Backends;
 use crate::store;
+use crate::store::team_servers::Placed;
 
 /// How far back the records of removed resources are read. A provider keeps them for a week by default.
 const MAX_AGE: Duration = Duration::from_secs(400 * 24 * 3600);
@@ -50,6 +52,51 @@ pub(crate) async fn merge(
     let responses = futures_util::stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS);
     shared.extend(responses.collect::<Vec<_>>().await.into_iter().flatten());
     Ok(shared)
+}
+
+/// A removed database on the server of another team than its app's.
+pub(crate) struct Foreign {
+    pub(crate) record: Placed,
+    /// The name of its owner, which may have been deleted.
+    pub(crate) app: String,
+}
+
+/// The databases of other teams' apps that were removed from a team's servers. Some may have [`expired`].
+pub(crate) async fn of_other_teams(db: &impl GenericClient, team: &str) -> Result<Vec<Foreign>> {
+    let mut servers = super::list(db).await?;
+    servers.retain(|server| server.team_name() == team);
+    let mut records = store::team_servers::removed(db, MAX_AGE).await?;
+    records.retain(|it| {
+        has_own_providers(&it.provider) && servers.iter().any(|server| server.name == it.server)
+    });
+    let mut found = Vec::new();
+    for record in records {
+        let provider = store::providers::find(db, &record.provider).await?.id;
+        let provider = provider.ok_or(Error::NotFound)?;
+        let removed = store::resources::find_removed(db, &provider, &record.external_id).await?;
+        let Some(owner) = removed.owner else { continue };
+        let owner = store::apps::find_any(db, owner.as_str()).await?;
+        if owner.team_name() != team {
+            found.push(Foreign { record, app: owner.name });
+        }
+    }
+    Ok(found)
+}
+
+/// The IDs of the records among [`of_other_teams`] whose data their server has destroyed.
+pub(crate) async fn expired(controller: &impl Backends, team: &str) -> Result<Vec<String>> {
+    let client = controller.client().await?;
+    let mut requests = Vec::new();
+    for Foreign { record, .. } in of_other_teams(&client, team).await? {
+        let server = super::find(&client, &record.server).await?;
+        requests.push(async move {
+            let kept = kept_on(controller, server, BTreeSet::from([record.external_id])).await;
+            kept.is_empty().then_some(record.id)
+        });
+    }
+    drop(client);
+    let responses = futures_util::stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS);
+    Ok(responses.collect::<Vec<_>>().await.into_iter().flatten().collect())
 }
 
 /// While a server does not respond, it may keep all that were removed from it.

@@ -1,0 +1,137 @@
+//! What a former team keeps of an app's databases, and how that is taken away.
+
+use fixture::{Call, FakeProvider, TestCluster};
+use kit_http::ApiError;
+
+use crate::invocation::TestUser;
+
+/// The app `shop` in the team `old`, with a database on that team's server. The team `new` has an empty server.
+struct Setup {
+    cluster: TestCluster,
+    user: TestUser,
+    old: FakeProvider,
+    new: FakeProvider,
+}
+
+impl Setup {
+    async fn start() -> Self {
+        let cluster = TestCluster::start().await;
+        let user = TestUser::of(&cluster);
+        cluster.team("old").await;
+        cluster.team("new").await;
+        let (_, old) = cluster.team_server("old", "17").await;
+        let (_, new) = cluster.team_server("new", "17").await;
+        cluster.app("shop").await;
+        cluster.api().move_app("shop", "old").await.unwrap();
+        let added = user.flynn("-a shop resource add postgres").await;
+        assert_eq!(added.status, 0, "{added:?}");
+        Self { cluster, user, old, new }
+    }
+
+    async fn password(&self) -> String {
+        self.cluster.env("shop").await["PGPASSWORD"].clone()
+    }
+
+    /// Whether the servers of `old` and of `new` accept a password.
+    fn accept(&self, password: &str) -> [bool; 2] {
+        [&self.old, &self.new]
+            .map(|server| server.databases().iter().any(|it| server.accepts(&it.id, password)))
+    }
+
+    /// The team whose server has the database, and those that know its password, as `doctor` gets them.
+    async fn exposure(&self) -> Vec<(Option<String>, Vec<String>)> {
+        let exposed = self.cluster.api().exposed_databases().await.unwrap();
+        exposed.into_iter().map(|it| (it.server_team, it.password_teams)).collect()
+    }
+}
+
+#[tokio::test]
+async fn a_move_says_what_the_former_team_keeps_and_offers_to_take_it_away() {
+    let mut setup = Setup::start().await;
+    let known = setup.password().await;
+    assert_eq!(setup.user.flynn("-a shop build key").await.status, 0);
+    assert_eq!(setup.exposure().await, []);
+    let lines = [
+        "2| Moved shop from team old to team new.",
+        "2| warning: the postgres database … stays on a server of team \"old\", which can read its log: to move it, run \
+         `flynn -a shop team move new --move-databases`",
+        "2| warning: team \"old\" still knows the passwords of …run `flynn -a shop team move new --rotate-passwords`",
+        "2| warning: running jobs stay in the network of team \"old\"…",
+        "2| warning: the app keeps what team \"old\" has set up: review `flynn -a shop build key`",
+        "2| warning: team \"old\" can still restore the app's earlier backups…",
+    ];
+    TestUser::check(&setup.user.flynn("-a shop team move new").await, 0, &lines);
+    assert_eq!(setup.exposure().await, [(Some("old".to_owned()), vec!["old".to_owned()])]);
+
+    setup.user.environment.reads_from_terminal = true;
+    setup.user.environment.prints_to_terminal = true;
+    let output = setup.user.flynn_answering("-a shop team move new", "yes\nno\n").await;
+    assert_eq!(output.status, 0, "{output:?}");
+    assert_eq!(setup.exposure().await, [(None, vec!["old".to_owned()])]);
+    assert_eq!(setup.accept(&known), [false, true]);
+
+    let output = setup.user.flynn_answering("-a shop team move new", "yes\n").await;
+    assert_eq!(output.status, 0, "{output:?}");
+    assert_eq!(setup.exposure().await, []);
+    assert_eq!(setup.accept(&known), [false, false]);
+}
+
+#[tokio::test]
+async fn one_request_moves_the_database_and_then_rotates_its_password() {
+    let setup = Setup::start().await;
+    let api = setup.cluster.api();
+    let known = setup.password().await;
+    let pause = setup.old.pause_before(Call::Dump);
+    let request = controller_api::AppMove {
+        team: "new".to_owned(),
+        move_databases: true,
+        rotate_passwords: true,
+    };
+    let moved = api.move_app_with("shop", &request).await.unwrap();
+    assert_eq!(moved.exposed, []);
+    pause.reached().await;
+    let waited = "SELECT 1 FROM worker_jobs JOIN operations ON operations.id::text = task ->> 'id' \
+         WHERE request ->> 'kind' = 'rotate' AND due_at > operations.created_at + interval '1 second'";
+    let client = setup.cluster.database.pool().client().await.unwrap();
+    let has_waited = async || !client.query(waited, &[]).await.unwrap().is_empty();
+    fixture::eventually("the rotation waits for the move", has_waited).await;
+    // A repeated request joins the operations.
+    let again = api.move_app_with("shop", &request).await.unwrap().operations;
+    assert!(again.iter().map(|it| &it.id).eq(moved.operations.iter().map(|it| &it.id)));
+    drop(pause);
+
+    assert_eq!(moved.operations.len(), 2);
+    for operation in moved.operations {
+        assert_eq!(api.follow_operation(operation, |_| {}).await.unwrap().error, None);
+    }
+    assert_eq!(setup.accept(&setup.password().await), [false, true]);
+    assert_eq!(setup.accept(&known), [false, false]);
+    assert_eq!(setup.exposure().await, []);
+}
+
+#[tokio::test]
+async fn the_password_is_rotated_even_if_the_database_cannot_move() {
+    let setup = Setup::start().await;
+    let known = setup.password().await;
+    setup.old.fail_next(Call::Dump, ApiError::validation_plain("damaged"));
+    let output =
+        setup.user.flynn("-a shop team move new --move-databases --rotate-passwords").await;
+    assert!(output.status == 1 && output.err.contains("damaged"), "{output:?}");
+    assert_eq!(setup.accept(&known), [false, false]);
+    assert_eq!(setup.accept(&setup.password().await), [true, false]);
+    assert_eq!(setup.exposure().await, [(Some("old".to_owned()), Vec::new())]);
+}
+
+#[tokio::test]
+async fn a_team_that_keeps_another_teams_removed_database_is_deleted_only_when_confirmed() {
+    let mut setup = Setup::start().await;
+    for command in ["-a shop team move new", "-a shop resource remove postgres -y"] {
+        assert_eq!(setup.user.flynn(command).await.status, 0);
+    }
+    let output = setup.user.flynn("team remove old").await;
+    assert!(output.status == 1 && output.err.contains("restore: shop (postgres)"), "{output:?}");
+    setup.user.environment.reads_from_terminal = true;
+    assert_eq!(setup.user.flynn_answering("team remove old", "no\n").await.status, 1);
+    assert_eq!(setup.cluster.api().removed_resources("postgres").await.unwrap().len(), 1);
+    TestUser::check(&setup.user.flynn("team remove old --yes").await, 0, &["2| Deleted team old."]);
+}
