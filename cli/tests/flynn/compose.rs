@@ -31,6 +31,7 @@ pub(crate) struct Setup {
 impl Setup {
     pub(crate) async fn start() -> Self {
         let cluster = TestCluster::start().await;
+        crate::demo::start_router(&cluster).await;
         Self { builder: FakeBuilder::start(&cluster).await, user: TestUser::of(&cluster), cluster }
     }
 

@@ -54,6 +54,16 @@ pub(crate) fn text(value: &Value) -> String {
     value.as_str().unwrap_or_else(|| panic!("not a string: {value}")).to_owned()
 }
 
+/// Registers a router that has always applied the stored routes.
+pub(crate) async fn start_router(cluster: &TestCluster) {
+    let api = cluster.api();
+    let routes = async move |Query(pairs): Query<Vec<(String, String)>>| {
+        Json(api.app_routes(pairs[0].1.rsplit('/').next().unwrap()).await.unwrap())
+    };
+    let addr = serve(&cluster.tasks, Router::new().route("/routes", get(routes))).await;
+    cluster.discoverd.register("router-api", Instance::new("http", &addr.to_string()));
+}
+
 impl Demo {
     /// The app has no jobs, so its deployments complete at once.
     pub(crate) async fn start() -> Self {
@@ -71,7 +81,7 @@ impl Demo {
         let first = text(&cluster.release("demo").await["id"]);
         let proxy = Controller::in_front_of(&cluster).await;
         let demo = Self { user: TestUser::at(&proxy.url, KEY), cluster, proxy, id, first };
-        demo.start_router().await;
+        start_router(&demo).await;
         demo
     }
 
@@ -169,16 +179,6 @@ impl Demo {
         (route["type"], route["domain"]) = (json!("http"), json!(domain));
         (route["service"], route["drain_backends"]) = (json!(format!("{app}-web")), json!(true));
         self.post(&format!("/apps/{app}/routes"), &route.to_string()).await.ok()
-    }
-
-    /// Registers a router that has always applied the stored routes.
-    async fn start_router(&self) {
-        let api = self.api();
-        let routes = async move |Query(pairs): Query<Vec<(String, String)>>| {
-            Json(api.app_routes(pairs[0].1.rsplit('/').next().unwrap()).await.unwrap())
-        };
-        let addr = serve(&self.tasks, Router::new().route("/routes", get(routes))).await;
-        self.discoverd.register("router-api", Instance::new("http", &addr.to_string()));
     }
 
     /// Registers a router of an earlier version.

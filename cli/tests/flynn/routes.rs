@@ -163,6 +163,24 @@ async fn restrictions_are_listed() {
 }
 
 #[tokio::test]
+async fn every_change_waits_for_the_routers() {
+    let demo = start().await;
+    demo.start_old_router().await;
+    for (words, change) in [
+        ("add a.test", "saved"),
+        ("add tcp", "saved"),
+        ("update a.test --add-user ann", "saved"),
+        ("remove a.test", "removed"),
+    ] {
+        let error = format!("the route is {change}, but not all routers have applied it");
+        demo.fails(&format!("-a demo route {words}"), &error).await;
+    }
+    // An older controller cannot ask the routers.
+    demo.proxy.lack_once("GET /apps/demo/routers");
+    demo.succeeds("-a demo route add a.test").await;
+}
+
+#[tokio::test]
 async fn a_rate_limit_is_set_listed_and_removed() {
     let demo = start().await;
     for (words, want) in [

@@ -4,7 +4,9 @@ use controller_api::{HttpSettings, Route, RouteKind};
 
 use super::{domain, key_pair, lookup, managed, rewrite, service, settings, validity};
 use crate::app;
+use crate::connection::{Controller, optional_in_app};
 use crate::context::Context;
+use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
 use crate::lossless::Lossless;
 
@@ -182,7 +184,7 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
             let site = lookup::site(&route);
             let is_own = error.is_conflict()
                 && route.kind == RouteKind::Http
-                && lookup::find(&controller, &app, &site).await.is_ok();
+                && lookup::find(&controller, &app, &site, context).await.is_ok();
             let hint =
                 format!("the app has this route already; to change it: flynn route update {site}");
             return Err(if is_own { Error::from(error).hint(hint) } else { error.into() });
@@ -200,8 +202,9 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     }
     app::warn_if_preview(&controller, &app, context).await?;
     if let Some(rewrite) = rewrite {
-        rewrite.wait(&controller, &app, &saved).await?;
+        rewrite.check_saved(&saved)?;
     }
+    wait_for_routers(&controller, &app, "the route is saved").await?;
     managed::wait(&controller, &app, &saved, context).await
 }
 
@@ -223,7 +226,7 @@ fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
 
 pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let (kind, id) = lookup::find(&controller, &app, &update.route).await?;
+    let (kind, id) = lookup::find(&controller, &app, &update.route, context).await?;
     update.rewrite.check_support(&controller, &app).await?;
     let mut stored: Lossless<Route> = controller.route_as(&app, kind, &id).await?;
     let route = &mut stored.value;
@@ -261,9 +264,20 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
             context.stdout(format!("{} listening on port {}", update.route, saved.port))?
         }
     }
-    update.rewrite.wait(&controller, &app, &saved).await?;
+    update.rewrite.check_saved(&saved)?;
+    wait_for_routers(&controller, &app, "the route is saved").await?;
     match update.settings.auto_certificate {
         true => managed::wait(&controller, &app, &saved, context).await,
         false => Ok(()),
     }
+}
+
+/// Fails unless all routers serve the app's routes as they are stored. An older controller cannot tell.
+pub(super) async fn wait_for_routers(
+    controller: &Controller,
+    app: &str,
+    change: &str,
+) -> Result<()> {
+    let confirmation = optional_in_app(controller.wait_for_routers(app).await)?;
+    confirmation.map_or(Ok(()), |it| confirmed(change, &it.unconfirmed))
 }

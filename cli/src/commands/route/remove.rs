@@ -2,14 +2,14 @@
 
 use controller_api::{Route, RouteKind};
 
-use super::lookup;
+use super::{change, lookup};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
 pub(super) async fn run(name: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let (kind, id) = lookup::find(&controller, &app, name).await?;
+    let (kind, id) = lookup::find(&controller, &app, name, context).await?;
     // The routes of all apps, only to explain the result.
     let routes = controller.routes().await.unwrap_or_default();
     let is_root = |route: &&Route| route.kind == RouteKind::Http && route.path == "/";
@@ -26,12 +26,10 @@ pub(super) async fn run(name: &str, context: &mut Context<'_>) -> Result<()> {
     context.stdout(format!("Route {name} removed."))?;
     let redirects =
         routes.iter().filter(|route| domain.is_some() && route.redirect_to.as_ref() == domain);
-    match named(&controller, redirects).await {
-        Some(routes) => {
-            context.stderr(format!("warning: still redirected to this domain: {routes}"))
-        }
-        None => Ok(()),
+    if let Some(routes) = named(&controller, redirects).await {
+        context.stderr(format!("warning: still redirected to this domain: {routes}"))?;
     }
+    change::wait_for_routers(&controller, &app, "the route is removed").await
 }
 
 /// `a.example/docs (app docs), …`; None without routes.

@@ -4,7 +4,6 @@
 use controller_api::{RateLimit, Route};
 
 use crate::connection::{Controller, optional_in_app};
-use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
@@ -59,17 +58,9 @@ impl Flags {
         }
     }
 
-    fn limits_rate(&self) -> bool {
-        self.rate_limit.as_ref().is_some_and(|limit| !limit.is_empty())
-    }
-
-    fn rewrites(&self) -> bool {
-        self.redirect_to.is_some() || self.strip_prefix
-    }
-
     /// Fails before anything is changed if the controller would ignore a redirect or a stripped prefix.
     pub(super) async fn check_support(&self, controller: &Controller, app: &str) -> Result<()> {
-        if !self.rewrites() {
+        if self.redirect_to.is_none() && !self.strip_prefix {
             return Ok(());
         }
         // Maintenance mode came with the same version.
@@ -77,14 +68,10 @@ impl Flags {
         found.map(drop).ok_or_else(|| Error::unsupported("--redirect-to and --strip-prefix"))
     }
 
-    /// Waits until the routers have applied the options. Fails if the controller has ignored one.
-    pub(super) async fn wait(
-        &self,
-        controller: &Controller,
-        app: &str,
-        saved: &Route,
-    ) -> Result<()> {
-        if self.limits_rate() && saved.rate_limit.is_none() {
+    /// Fails if the controller has ignored an option.
+    pub(super) fn check_saved(&self, saved: &Route) -> Result<()> {
+        let limits_rate = self.rate_limit.as_ref().is_some_and(|limit| !limit.is_empty());
+        if limits_rate && saved.rate_limit.is_none() {
             let text =
                 "the route is saved without a limit: this cluster does not support --rate-limit";
             return Err(Error::msg(text).hint("update the cluster"));
@@ -94,10 +81,7 @@ impl Flags {
                 "the route is saved without compression: this cluster does not support --compress";
             return Err(Error::msg(text).hint("update the cluster"));
         }
-        if !self.rewrites() && !self.limits_rate() {
-            return Ok(());
-        }
-        confirmed("the route is saved", &controller.wait_for_routers(app).await?.unconfirmed)
+        Ok(())
     }
 }
 
