@@ -1,11 +1,11 @@
 //! Admits the expensive requests of each team before their handlers run (docs/adr/0041-shares-and-rounds.md).
 //!
-//! A row of the route table names its kind of [`Work`]. A request waits without a database connection or a lock, and
+//! A row of the route table states its [`Cost`]. A request waits without a database connection or a lock, and
 //! keeps its slot until the work has ended.
 
 use std::time::Duration;
 
-use access::{Role, Scope};
+use access::Role;
 use axum::body::{Body, HttpBody as _, to_bytes};
 use axum::extract::{RawPathParams, Request, State};
 use axum::middleware::Next;
@@ -31,9 +31,11 @@ const WAIT: Duration = Duration::from_secs(20);
 /// A client cannot repeat a streamed body.
 const STREAM_WAIT: Duration = Duration::from_secs(300);
 
-/// A kind of expensive work. Each has its own slots.
+/// The cost class of an endpoint. Each expensive one has its own slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum Cost {
+    /// Only the limits of its caller apply. Public endpoints have no team, so this is their only class.
+    Cheap,
     /// Holds a database connection for seconds.
     Plan,
     /// Replaces the data of a database or volume.
@@ -73,12 +75,19 @@ impl Default for Queues {
 }
 
 pub(super) async fn enforce(
-    State((controller, work, limit)): State<(Controller, Work, BodyLimit)>,
+    State((controller, cost, limit)): State<(Controller, Cost, BodyLimit)>,
     params: RawPathParams,
     caller: Caller,
     request: Request,
     next: Next,
 ) -> Result<Response> {
+    let queues = controller.shared::<Queues>();
+    let pool = match cost {
+        Cost::Cheap => return Ok(next.run(request).await),
+        Cost::Plan => &queues.plans,
+        Cost::Restore => &queues.restores,
+        Cost::Upload => &queues.uploads,
+    };
     let (mut parts, mut body) = request.into_parts();
     // A slow client must not hold a slot while nothing runs. `body_limit` bounds the body, and reports its own refusals.
     if limit.max_bytes.is_some() {
@@ -86,12 +95,6 @@ pub(super) async fn enforce(
         body = bytes.map_err(|_| Error::invalid("the request body is incomplete"))?.into();
     }
     let team = find_team(&controller, &caller, &params).await?;
-    let queues = controller.shared::<Queues>();
-    let pool = match work {
-        Work::Plan => &queues.plans,
-        Work::Restore => &queues.restores,
-        Work::Upload => &queues.uploads,
-    };
     let busy = |cause: String| {
         let name = pool.name;
         ApiError::rate_limited(format!("too many concurrent {name}: {cause}. Try again later"))
@@ -104,7 +107,7 @@ pub(super) async fn enforce(
     drop(waiting);
     parts.extensions.insert(AdmittedTeam(team));
     let handler = next.run(Request::from_parts(parts, body));
-    if work == Work::Restore {
+    if cost == Cost::Restore {
         return run_to_end(&controller, slot, handler).await;
     }
     let response = handler.await;
@@ -167,8 +170,8 @@ async fn find_team(
     {
         apps.extend(owned.apps().map(ToString::to_string));
     }
-    let role_on = |team: &str| caller.rights.role_on_team(team);
-    if let Some(team) = team.filter(|team| role_on(team) >= Some(Role::Deployer)) {
+    if let Some(team) = team.filter(|team| caller.rights.role_on_team(team) >= Some(Role::Deployer))
+    {
         return Ok(team);
     }
     for app in apps {
@@ -177,10 +180,5 @@ async fn find_team(
             return Ok(app.team_name().to_owned());
         }
     }
-    let grants = caller.rights.grants.iter().chain(&caller.rights.limit);
-    let teams = grants.filter_map(|grant| match &grant.scope {
-        Scope::Team(team) => Some(team),
-        Scope::Cluster | Scope::App(_) => None,
-    });
-    Ok(teams.filter(|team| role_on(team) >= Some(Role::Admin)).min().cloned().unwrap_or_default())
+    Ok(caller.administered_teams().into_iter().min().unwrap_or_default())
 }

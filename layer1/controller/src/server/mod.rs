@@ -94,13 +94,11 @@ fn router(controller: Controller) -> Router {
     let (mut limited, mut unlimited) = (Router::new(), Router::new());
     for row in table::topics().into_iter().flat_map(|topic| topic.rows) {
         let limit = (controller.tasks().clone(), row.body_limit);
-        let mut handler = row.handler;
-        if let Some(work) = row.work {
-            let state = (controller.clone(), work, row.body_limit);
-            handler = handler.route_layer(from_fn_with_state(state, admission::enforce));
-        }
+        let cost = (controller.clone(), row.cost, row.body_limit);
+        let handler = row.handler.route_layer(from_fn_with_state(cost, admission::enforce));
         let handler = handler.route_layer(from_fn_with_state(limit, body_limit::enforce));
-        let handler = crate::identity::auth::guard(handler, &controller, row.rule, row.summary);
+        let handler =
+            crate::identity::auth::guard(handler, &controller, row.rule, row.audit, row.summary);
         // A busy controller is still healthy.
         if row.path == kit_http::STATUS_PATH {
             unlimited = unlimited.route(row.path, handler);

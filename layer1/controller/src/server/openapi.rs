@@ -2,7 +2,7 @@
 //!
 //! Each operation states who may call it in `x-role` (a role, `none` or `any`) and in `x-access` (a phrase), and the
 //! limits of its request body in `x-body-limit`: `bytes` and `seconds`, or only `idle_seconds` for a stream.
-//! An expensive operation names its kind of work in `x-admission`.
+//! `x-audit` is its audit scope, and `x-admission` the cost class of an expensive one.
 
 use std::sync::OnceLock;
 
@@ -12,11 +12,13 @@ use http::header::CONTENT_TYPE;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
+use super::admission::Cost;
 use super::schemas::{Direction, Schemas};
 use super::table::row::{Content, EVENT_STREAM, JSON, Row};
 use super::table::{self, bodies};
 use crate::identity::auth::Rule;
 use crate::state::Controller;
+use crate::store::audit_draft::AuditScope;
 
 /// `GET /openapi.json`
 pub(super) async fn get(controller: Controller) -> Response {
@@ -64,12 +66,19 @@ fn operation(topic: &str, row: &Row, schemas: &mut Schemas) -> Value {
         Some(bytes) => json!({"bytes": bytes, "seconds": seconds}),
         None => json!({"idle_seconds": seconds}),
     };
+    let audit = match row.audit {
+        AuditScope::Unaudited => "none",
+        AuditScope::TeamAudit => "team",
+        AuditScope::AllTeamsAudit => "all-teams",
+        AuditScope::ClusterAudit => "cluster",
+    };
     let mut operation = json!({
         "operationId": id.join("_"),
         "tags": [topic],
         "summary": row.summary,
         "x-role": role,
         "x-access": access,
+        "x-audit": audit,
         "x-body-limit": body_limit,
         "parameters": parameters(row, schemas),
         "responses": responses(row, schemas),
@@ -77,8 +86,8 @@ fn operation(topic: &str, row: &Row, schemas: &mut Schemas) -> Value {
     if !row.note.is_empty() {
         operation["description"] = row.note.into();
     }
-    if let Some(work) = row.work {
-        operation["x-admission"] = format!("{work:?}").to_lowercase().into();
+    if row.cost != Cost::Cheap {
+        operation["x-admission"] = format!("{:?}", row.cost).to_lowercase().into();
     }
     if row.requires_tls {
         operation["x-requires-tls"] = true.into();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use chrono::{DateTime, Utc};
-use controller_api::{AuditEntry, Timestamp};
+use controller_api::{AuditEntry, META_DATABASE_SERVER, Timestamp};
 use kit_ids::AppId;
 use kit_pg::{PgError, Row, Transaction};
 use sha2::{Digest as _, Sha256};
@@ -41,6 +41,15 @@ pub(crate) struct NewEntry {
     pub(crate) detail: String,
 }
 
+/// The teams whose admins see an entry. They are not part of its hash.
+#[derive(Debug, Default)]
+pub(crate) struct Audience {
+    pub(crate) is_all_teams: bool,
+    pub(crate) teams: Vec<String>,
+    /// These stand for their current teams. Of the system apps, only database servers belong to a team.
+    pub(crate) apps: Vec<String>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Stored {
     pub(crate) id: i64,
@@ -53,7 +62,7 @@ pub(crate) struct Stored {
 pub(crate) struct Selection {
     /// None selects all entries, also those without an app.
     pub(crate) apps: Option<Vec<String>>,
-    /// With `apps`, also the successful changes of these teams themselves, such as of their members and variables.
+    /// With `apps`, also the entries of these teams, except those of an earlier team with the same name.
     pub(crate) teams: Vec<String>,
     /// In any case: a whole actor, or the owner or the token of `OWNER (token NAME)` and `token NAME`.
     pub(crate) actor: Option<String>,
@@ -108,7 +117,11 @@ pub(crate) fn hash(previous: &str, stored: &Stored) -> String {
 }
 
 /// Adds an entry. This locks the chain until the commit, so it must be the transaction's last step.
-pub(crate) async fn append(tx: &Transaction<'_>, mut entry: NewEntry) -> Result<(), PgError> {
+pub(crate) async fn append(
+    tx: &Transaction<'_>,
+    mut entry: NewEntry,
+    audience: &Audience,
+) -> Result<(), PgError> {
     if matches!(entry.outcome.as_str(), "refused" | "failed") {
         let query = "SELECT count(*) FROM audit_entries WHERE outcome IN ('refused', 'failed') \
              AND actor = $1 AND created_at > now() - interval '1 hour'";
@@ -127,11 +140,17 @@ pub(crate) async fn append(tx: &Transaction<'_>, mut entry: NewEntry) -> Result<
         Stored { id: head.try_get(0)?, created_at: head.try_get(2)?, entry, hash: String::new() };
     let hash = hash(head.try_get(1)?, &stored);
     let insert = "WITH head AS (UPDATE audit_chain SET head_id = $1, head_hash = $11) \
-         INSERT INTO audit_entries (id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash) \
-         VALUES ($1, $2, $3, $4, $5, $6, $7::text::uuid, $8, $9, $10, $11)";
+         INSERT INTO audit_entries (id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash, teams) \
+         VALUES ($1, $2, $3, $4, $5, $6, $7::text::uuid, $8, $9, $10, $11, ARRAY( \
+           SELECT name FROM teams WHERE $12 UNION SELECT unnest($13::text[]) \
+           UNION SELECT team FROM apps WHERE id = ANY($14::text[]::uuid[]) AND team IS NOT NULL \
+             AND (meta ? $15::text OR NOT meta @> '{\"flynn-system-app\": \"true\"}')))";
     let Stored { id, created_at, entry, .. } = stored;
     let NewEntry { actor, address, action, request, app, outcome, detail, .. } = entry;
-    let values = params! { id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash };
+    let values = params! {
+        id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash,
+        audience.is_all_teams, audience.teams, audience.apps, META_DATABASE_SERVER
+    };
     Ok(tx.execute(&tx.prepare_cached(insert).await?, values).await.map(drop)?)
 }
 
@@ -140,9 +159,8 @@ pub(crate) async fn list(db: &impl Db, selection: &Selection) -> Result<Vec<Audi
     let query = format!(
         "SELECT {COLUMNS} FROM audit_entries WHERE id < $1 \
          AND ($2::text[] IS NULL OR app_id = ANY($2::text[]::uuid[]) \
-           OR app_id IS NULL AND outcome = 'succeeded' AND request LIKE '% /teams/%' AND EXISTS ( \
-             SELECT 1 FROM teams WHERE teams.name = ANY($5::text[]) AND teams.created_at <= audit_entries.created_at \
-             AND strpos(detail, '\"team\":\"' || teams.name || '\"') > 0)) \
+           OR audit_entries.teams && $5::text[] AND EXISTS (SELECT 1 FROM teams AS team WHERE team.name = ANY($5) \
+             AND team.name = ANY(audit_entries.teams) AND team.created_at <= audit_entries.created_at)) \
          AND ($3::text IS NULL OR lower(actor) IN (lower($3), 'token ' || lower($3)) \
            OR lower($3) IN (lower(substring(actor FROM '^(.*) [(]token ')), \
              lower(substring(actor FROM ' [(](token .*)[)]$')), lower(substring(actor FROM ' [(]token (.*)[)]$')))) \

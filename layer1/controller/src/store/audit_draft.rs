@@ -9,15 +9,31 @@ use kit_ids::AppId;
 use parking_lot::Mutex;
 use serde_json::{Map, Value};
 
-use super::audit::NewEntry;
+use super::audit::{Audience, NewEntry};
 
 tokio::task_local! {
     static CURRENT: Option<Arc<Draft>>;
 }
 
+/// Whether an endpoint's requests are recorded, and for whom. Cluster admins see all entries, and an app's admins those
+/// that name the app. A `GET` that is recorded is a copy of data, and sends nothing unless its entry was stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum AuditScope {
+    /// Reads and checks, of which only refusals are recorded.
+    #[default]
+    Unaudited,
+    /// For the team in the path, the team of the entry's app, and those that the handler adds with `audit::add_team` or
+    /// `audit::add_apps`.
+    TeamAudit,
+    /// For all teams, because it copies the data of each.
+    AllTeamsAudit,
+    /// For no team: settings of the cluster, and users' own accounts.
+    ClusterAudit,
+}
+
 #[derive(Debug)]
 pub(crate) struct Draft {
-    /// Whether the request is recorded without the handler asking for it.
+    /// Whether the request's changes and failures are recorded.
     pub(crate) is_change: bool,
     pub(crate) address: String,
     pub(crate) request: String,
@@ -30,6 +46,10 @@ pub(crate) struct State {
     pub(crate) actor: Option<String>,
     pub(crate) action: &'static str,
     pub(crate) app: Option<(AppId, String)>,
+    pub(crate) scope: AuditScope,
+    /// The teams whose objects the request concerns, by name or through one of their apps.
+    pub(crate) teams: Vec<String>,
+    pub(crate) apps: Vec<AppId>,
     /// Notes that no entry contains yet.
     pub(crate) notes: Map<String, Value>,
     pub(crate) is_recorded: bool,
@@ -57,29 +77,44 @@ pub(crate) fn in_request<F: Future>(work: F) -> impl Future<Output = F::Output> 
 
 impl Draft {
     /// The entry that a change must include in its transaction. `app` is the one that its events are about.
-    pub(super) fn pending_entry(&self, app: Option<AppId>) -> Option<NewEntry> {
+    pub(super) fn pending_entry(&self, app: Option<AppId>) -> Option<(NewEntry, Audience)> {
         let (is_due, has_failed) = {
             let state = self.state.lock();
             (self.is_change && (!state.is_recorded || !state.notes.is_empty()), state.has_failed)
         };
-        let entry =
-            self.entry(if has_failed { "failed" } else { "succeeded" }).filter(|_| is_due)?;
-        Some(NewEntry { app_id: entry.app_id.or(app), ..entry })
+        self.entry(if has_failed { "failed" } else { "succeeded" }, app).filter(|_| is_due)
     }
 
-    pub(crate) fn entry(&self, outcome: &str) -> Option<NewEntry> {
+    /// `fallback` is the entry's app if the request has named none.
+    pub(crate) fn entry(
+        &self,
+        outcome: &str,
+        fallback: Option<AppId>,
+    ) -> Option<(NewEntry, Audience)> {
         let state = self.state.lock();
         let (app_id, app) = state.app.clone().unzip();
-        Some(NewEntry {
+        let entry = NewEntry {
             actor: state.actor.clone()?,
             address: self.address.clone(),
             action: state.action.to_owned(),
             request: self.request.clone(),
-            app_id,
+            app_id: app_id.or(fallback),
             app: app.unwrap_or_default(),
             outcome: outcome.to_owned(),
             detail: Value::Object(state.notes.clone()).to_string(),
-        })
+        };
+        let mut audience = Audience::default();
+        match state.scope {
+            // Until a request succeeds, its caller may have no rights on the teams that it names.
+            _ if outcome != "succeeded" => {}
+            AuditScope::Unaudited | AuditScope::ClusterAudit => {}
+            AuditScope::AllTeamsAudit => audience.is_all_teams = true,
+            AuditScope::TeamAudit => {
+                audience.teams.clone_from(&state.teams);
+                audience.apps.extend(state.apps.iter().chain(&entry.app_id).map(AppId::to_string));
+            }
+        }
+        Some((entry, audience))
     }
 
     pub(crate) fn mark_recorded(&self) {

@@ -167,8 +167,8 @@ impl<'a> Change<'a> {
         let app = self.events.iter().find_map(|event| event.app.as_ref()?.parse().ok());
         let pending =
             audit_draft::current().and_then(|draft| Some((draft.pending_entry(app)?, draft)));
-        let Some((entry, draft)) = pending else { return Ok(self.tx.commit().await?) };
-        super::audit::append(&self.tx, entry).await?;
+        let Some(((entry, audience), draft)) = pending else { return Ok(self.tx.commit().await?) };
+        super::audit::append(&self.tx, entry, &audience).await?;
         self.tx.commit().await?;
         draft.mark_recorded();
         Ok(())

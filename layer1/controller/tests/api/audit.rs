@@ -1,12 +1,14 @@
 //! The audit log: what is recorded, who may read it, and what verification detects.
 
+use controller::MIGRATIONS;
 use controller_api::{AuditFilter, Requester};
+use kit_pg::test_server::TestDatabase;
 use serde_json::{Value, json};
 
 use crate::support::{DEADLINE, Server};
 use crate::users::On;
 
-async fn lines(api: &controller_api::Client, app: Option<&str>) -> Vec<String> {
+pub(crate) async fn lines(api: &controller_api::Client, app: Option<&str>) -> Vec<String> {
     let filter = AuditFilter { app: app.map(str::to_owned), ..AuditFilter::default() };
     let entries = api.audit_entries(&filter).await.unwrap().into_iter().rev();
     entries.map(|e| format!("{}|{}|{}|{}", e.actor, e.request, e.app, e.outcome)).collect()
@@ -52,6 +54,44 @@ async fn changes_and_refusals_are_recorded_without_secrets() {
     }
     let recorded = server.get("/audit?actor=dev@example.com&count=1000").await.json();
     assert_eq!(recorded.as_array().unwrap().len(), 101, "one change and 100 refusals");
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn a_team_keeps_the_entries_of_apps_that_have_left() {
+    let server = Server::start().await;
+    let shop = server.user("ann", "admin", On::Team("shop")).await;
+    let bank = server.user("bob", "admin", On::Team("bank")).await;
+    server.team_app("shop", "moved").await;
+    server.put("/apps/moved/team", r#"{"team": "bank"}"#).await.ok();
+    server.post("/apps/moved/meta", r#"{"meta": {"a": "b"}}"#).await.ok();
+    server.sql("UPDATE apps SET deleted_at = now()").await;
+    let all = ["POST /apps", "PUT /apps/moved/team", "POST /apps/moved/meta"]
+        .map(|request| format!("cluster key|{request}|moved|succeeded"));
+    assert_eq!(lines(&shop.api(), None).await, all[..2]);
+    assert_eq!(lines(&bank.api(), None).await, all[1..]);
+    // A cluster admin's token for one team has no grant on that team.
+    let root = server.user("root", "cluster-admin", On::Cluster).await;
+    let token = server.limited_token(&root, "admin", On::Team("shop")).await;
+    assert_eq!(lines(&token.api(), None).await[..2], all[..2]);
+    server.stop().await;
+}
+
+#[tokio::test]
+async fn entries_of_earlier_versions_keep_their_teams() {
+    let database = TestDatabase::create().await;
+    let next = MIGRATIONS.iter().position(|(name, _)| name.ends_with("__audit_teams")).unwrap();
+    kit_pg::migrate(database.settings(), &MIGRATIONS[..next]).await.unwrap();
+    let old = r#"INSERT INTO teams (name) VALUES ('shop'), ('shop2');
+        INSERT INTO audit_entries SELECT id, now(), 'dev', '', '', request, NULL, '', outcome, detail, '' FROM (VALUES
+            (1, 'PATCH /teams/%73hop/env', 'succeeded', '{"a":"\u0000","team":"shop"}'),
+            (2, 'PATCH /teams/shop2/env', 'succeeded', '{"a":"\"team\":\"shop\"","team":"shop2"}'),
+            (3, 'PUT /teams/shop/quota', 'refused', '{"team":"shop"}'),
+            (4, 'DELETE /teams/shop/other', 'succeeded', '{}')) AS old (id, request, outcome, detail)"#;
+    database.pool().client().await.unwrap().batch_execute(old).await.unwrap();
+    let server = Server::start_on(database, |_| ()).await;
+    let admin = server.user("ann", "admin", On::Team("shop")).await;
+    assert_eq!(lines(&admin.api(), None).await, ["dev|PATCH /teams/%73hop/env||succeeded"]);
     server.stop().await;
 }
 

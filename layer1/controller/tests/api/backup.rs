@@ -231,6 +231,16 @@ async fn a_shared_volume_is_saved_with_the_volumes_that_need_its_host() {
 }
 
 #[tokio::test]
+async fn every_team_sees_the_download_of_a_backup_but_not_its_description() {
+    let platform = Platform::start(&["shop"], &[], DEADLINE).await;
+    let admin = platform.server.user("ann", "admin", fixture::On::Team("other")).await;
+    platform.back_up("/backup").await;
+    let lines = crate::audit::lines(&admin.api(), None).await;
+    assert_eq!(lines, ["cluster key|GET /backup||succeeded"]);
+    platform.stop().await;
+}
+
+#[tokio::test]
 async fn a_backup_without_volumes_lists_them_and_reads_none() {
     let platform = Platform::start(&["shop"], &[UNREADABLE, READABLE], DEADLINE).await;
     let (backup, report) = platform.back_up("/backup?volumes=false").await;

@@ -65,6 +65,7 @@ pub(crate) async fn remove(
 fn note(group: &Group) {
     audit::note("group", &group.name);
     audit::note("team", &group.team);
+    audit::add_team(&group.team);
 }
 
 /// A group with the members that the caller can see. A hidden one is `NotFound`.

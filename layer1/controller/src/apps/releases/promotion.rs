@@ -150,6 +150,7 @@ async fn find_source(
     let missing = Error::invalid(format!("app {:?} not found", promotion.from));
     let from = caller.app(change.tx(), &promotion.from, Role::Deployer).await;
     let from = from.map_err(|error| error.if_not_found(missing))?;
+    audit::add_apps(&from.id);
     let name = &from.name;
     if let Some(system) = [&from, target].into_iter().find(|app| app.is_system()) {
         let name = &system.name;

@@ -39,7 +39,6 @@ pub(crate) async fn dump(
     let (provider, owned) = find_of_provider(&controller, &caller, &provider, &id, READ).await?;
     let client = client(&controller, &provider).await?;
     rights::note_in_audit(&controller.client().await?, &owned).await?;
-    audit::record_read(&controller).await?;
     let transfer = client.dump(&owned.resource.provisioned()).await;
     if headers.get(ACCEPT).is_some_and(|accept| accept == MEDIA_TYPE) {
         return relay(provider, transfer);

@@ -26,13 +26,14 @@ pub(crate) enum Need {
     Owner,
 }
 
-/// Fails with `NotFound` if the caller sees none of the resource's apps.
+/// Fails with `NotFound` if the caller sees none of the resource's apps. The teams of all of them get the audit entry.
 pub(crate) async fn require(
     db: &impl GenericClient,
     caller: &Caller,
     owned: &Owned,
     need: Need,
 ) -> Result<()> {
+    audit::add_apps(owned.apps());
     if caller.is_cluster_admin() {
         return Ok(());
     }
@@ -128,6 +129,10 @@ pub(super) async fn check_provision(
     config: &Value,
 ) -> Result<()> {
     if caller.is_cluster_admin() {
+        if let Some(id) = config.get(RESTORE).and_then(Value::as_str) {
+            let removed = optional(store::resources::find_removed(db, provider, id).await)?;
+            audit::add_apps(removed.iter().flat_map(Owned::apps));
+        }
         return Ok(());
     }
     if apps.is_empty() {

@@ -57,7 +57,6 @@ pub(crate) async fn export(
         part.volumes = members.join(",");
     }
     drop(client);
-    crate::identity::audit::record_read(&controller).await?;
     let archive = Body::from_stream(read(&controller, &volume, &part).await?);
     Ok(([(CONTENT_TYPE, "application/gzip")], archive).into_response())
 }
@@ -197,7 +196,6 @@ async fn user_app(db: &impl GenericClient, name: &str) -> Result<AppId> {
             "the volumes of system apps cannot be exported or imported: use `flynn cluster backup`",
         ));
     }
-    crate::identity::audit::set_app(&app);
     app.id.ok_or(Error::NotFound)
 }
 

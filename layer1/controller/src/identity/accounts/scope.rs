@@ -23,6 +23,7 @@ pub(crate) async fn team(
     }
     caller.require_team(name, needed)?;
     audit::note("team", name);
+    audit::add_team(name);
     Ok(Scope::Team(name.to_owned()))
 }
 
@@ -115,6 +116,7 @@ pub(super) async fn note(
             audit::note(key, value);
         }
     }
+    team.into_iter().for_each(audit::add_team);
     if let Some(app) = app {
         audit::set_app(&store::apps::find(db, app).await?);
     }

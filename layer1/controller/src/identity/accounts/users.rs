@@ -53,6 +53,13 @@ pub(crate) async fn delete(
     let change = begin(&mut client, Some(&caller)).await?;
     let account = find(change.tx(), &caller, &user).await?;
     audit::note("user", &account.email);
+    for grant in store::grants::of_user(change.tx(), &account.id).await? {
+        match &grant.scope {
+            Scope::Team(team) => audit::add_team(team),
+            Scope::App(app) => audit::add_apps([app]),
+            Scope::Cluster => {}
+        }
+    }
     if store::grants::role(change.tx(), &account.id, &Scope::Cluster).await?.is_some() {
         grants::require_other_cluster_admin(&controller, &change, &account).await?;
     }

@@ -3,14 +3,14 @@
 mod chain;
 mod recorder;
 
-use access::{Role, Scope};
+use access::Role;
 use controller_api::{AuditEntry, AuditFilter, AuditVerification};
 use kit_http::{Json, Query};
 use serde::Deserialize;
 
 pub(crate) use self::recorder::{
-    Recorder, as_platform, note, record_read, set_action, set_actor, set_app, set_app_id,
-    set_failed,
+    Recorder, add_apps, add_team, as_platform, note, set_action, set_actor, set_app, set_app_id,
+    set_failed, set_unaudited,
 };
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -43,15 +43,7 @@ pub(crate) async fn list(
             found => vec![store::apps::id(&found?)?.to_string()],
         }),
     };
-    let mut teams = Vec::new();
-    for grant in &caller.rights.grants {
-        if let Scope::Team(team) = &grant.scope
-            && filter.app.is_none()
-            && caller.rights.role_on_team(team) >= Some(Role::Admin)
-        {
-            teams.push(team.clone());
-        }
-    }
+    let teams = if filter.app.is_none() { caller.administered_teams() } else { Vec::new() };
     match (&filter.app, &apps) {
         (Some(app), Some(apps)) if apps.is_empty() => return Err(missing_app(app)),
         (None, Some(apps)) if apps.is_empty() && teams.is_empty() => {

@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::identity::auth::{Caller, Identity};
 use crate::state::Controller;
 use crate::store;
-use crate::store::audit_draft::{self, Draft, State, current};
+use crate::store::audit_draft::{self, AuditScope, Draft, State, current};
 
 /// Characters of the path and the actor that are kept.
 const MAX_TEXT: usize = 300;
@@ -53,6 +53,7 @@ pub(crate) fn set_actor(name: impl AsRef<str>) {
 
 /// Names the app of a request whose path has none.
 pub(crate) fn set_app(app: &App) {
+    add_apps(&app.id);
     if let Some(draft) = current() {
         draft.state.lock().app = id_and_name(app);
     }
@@ -62,6 +63,20 @@ pub(crate) fn set_app(app: &App) {
 pub(crate) fn set_app_id(id: &AppId) {
     if let Some(draft) = current() {
         draft.state.lock().app = Some((id.clone(), String::new()));
+    }
+}
+
+/// Shows the entry to this team's admins too, if the request succeeds.
+pub(crate) fn add_team(team: &str) {
+    if let Some(draft) = current() {
+        draft.state.lock().teams.push(team.to_owned());
+    }
+}
+
+/// Like [`add_team`], for the teams that have these apps when the entry is written.
+pub(crate) fn add_apps<'a>(apps: impl IntoIterator<Item = &'a AppId>) {
+    if let Some(draft) = current() {
+        draft.state.lock().apps.extend(apps.into_iter().cloned());
     }
 }
 
@@ -80,10 +95,11 @@ pub(crate) fn set_failed() {
     }
 }
 
-/// Records a request that only reads, such as a dump. Nothing may be sent if this fails.
-pub(crate) async fn record_read(controller: &Controller) -> Result<()> {
-    let Some(draft) = current() else { return Ok(()) };
-    Recorder { controller: controller.clone(), draft }.write("succeeded").await
+/// For an endpoint that copies data, if this request only describes it.
+pub(crate) fn set_unaudited() {
+    if let Some(draft) = current() {
+        draft.state.lock().scope = AuditScope::Unaudited;
+    }
 }
 
 /// Gives a step that the controller takes by itself its own entry, as if a component had sent the `request` for it.
@@ -95,7 +111,8 @@ pub(crate) async fn as_platform<T>(
     step: impl Future<Output = Result<T>>,
 ) -> Result<T> {
     let (actor, app) = (Some(Caller::platform().name()), id_and_name(app));
-    let state = Mutex::new(State { actor, action, app, ..State::default() });
+    let state =
+        Mutex::new(State { actor, action, app, scope: AuditScope::TeamAudit, ..State::default() });
     let draft = Draft { is_change: true, address: String::new(), request: bounded(request), state };
     let recorder = Recorder { controller: controller.clone(), draft: Arc::new(draft) };
     let status = |result: &Result<T>| match result {
@@ -112,26 +129,32 @@ impl Recorder {
         caller: &Caller,
         parts: &Parts,
         route: &str,
+        scope: AuditScope,
         action: &'static str,
     ) -> Self {
         let address = crate::identity::accounts::forwarded_for(&parts.headers);
         let actor = (!matches!(caller.identity, Identity::Anonymous)).then(|| caller.name());
+        let scope =
+            if is_routine(&parts.method, route, caller) { AuditScope::Unaudited } else { scope };
         let draft = Arc::new(Draft {
-            is_change: !parts.method.is_safe() && !is_routine(&parts.method, route, caller),
+            is_change: scope != AuditScope::Unaudited && !parts.method.is_safe(),
             address: address.map(|address| address.to_string()).unwrap_or_default(),
             request: bounded(&format!("{} {}", parts.method, parts.uri.path())),
-            state: Mutex::new(State { actor, action, ..State::default() }),
+            state: Mutex::new(State { actor, action, scope, ..State::default() }),
         });
         Self { controller: controller.clone(), draft }
     }
 
-    /// Whether the request is recorded without the handler asking for it.
-    pub(crate) fn is_change(&self) -> bool {
-        self.draft.is_change
+    pub(crate) fn is_audited(&self) -> bool {
+        self.draft.state.lock().scope != AuditScope::Unaudited
     }
 
-    pub(crate) fn set_app(&self, app: &App) {
-        self.draft.state.lock().app = id_and_name(app);
+    /// Records a read that copies data, such as a dump. Its response must not be sent if this fails.
+    pub(crate) async fn record_copy(&self) -> Result<()> {
+        if self.draft.is_change || !self.is_audited() {
+            return Ok(());
+        }
+        Box::pin(self.write("succeeded")).await
     }
 
     /// Runs a handler, and records what its transactions have not.
@@ -147,7 +170,7 @@ impl Recorder {
             let mut state = self.draft.state.lock();
             state.has_responded = true;
             let is_forbidden = status == StatusCode::FORBIDDEN;
-            outcome(status, &state).filter(|_| self.is_change() || is_forbidden)
+            outcome(status, &state).filter(|_| self.draft.is_change || is_forbidden)
         };
         if let Some(outcome) = outcome {
             let write = self.clone().write_or_log(outcome);
@@ -171,10 +194,10 @@ impl Recorder {
     }
 
     async fn write(&self, outcome: &'static str) -> Result<()> {
-        let Some(entry) = self.draft.entry(outcome) else { return Ok(()) };
+        let Some((entry, audience)) = self.draft.entry(outcome, None) else { return Ok(()) };
         let mut client = self.controller.client().await?;
         let transaction = client.transaction().await?;
-        store::audit::append(&transaction, entry).await?;
+        store::audit::append(&transaction, entry, &audience).await?;
         transaction.commit().await?;
         if outcome == "succeeded" {
             self.draft.mark_recorded();
@@ -190,7 +213,7 @@ impl Drop for Interruption<'_> {
     fn drop(&mut self) {
         let recorder = self.0;
         let state = recorder.draft.state.lock();
-        if recorder.is_change() && !state.has_responded && !state.is_recorded {
+        if recorder.draft.is_change && !state.has_responded && !state.is_recorded {
             drop(state);
             let write = recorder.clone().write_or_log("interrupted");
             recorder.controller.tasks().spawn("audit", async { drop(write.await) });
@@ -208,10 +231,9 @@ fn outcome(status: StatusCode, state: &State) -> Option<&'static str> {
     }
 }
 
-/// Whether a request is a scheduler's report or only a question, and no decision of a person.
+/// Whether a request is a component's report, and not a person's decision.
 fn is_routine(method: &Method, route: &str, caller: &Caller) -> bool {
     match (method.as_str(), route) {
-        ("POST", "/authorize" | "/compose/{project}/plan") => true,
         ("PUT", "/apps/{app}/jobs/{id}" | "/volumes/{id}")
         | ("POST", "/scheduler-turns" | "/apps/{app}/volumes/claim") => caller.token().is_none(),
         ("POST", "/build-claims" | "/ssh/logins" | "/ssh/logouts")

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use access::{AppRef, Denied, Rights, Role};
+use access::{AppRef, Denied, Rights, Role, Scope};
 use axum::extract::FromRequestParts;
 use axum::response::Response;
 use controller_api::App;
@@ -135,6 +135,16 @@ impl Caller {
             .map_err(|denied| refused(denied, "team", team))
     }
 
+    /// The teams on which the caller is an admin, through a grant on the team or a token for it.
+    pub(crate) fn administered_teams(&self) -> Vec<String> {
+        let grants = self.rights.grants.iter().chain(&self.rights.limit);
+        let teams = grants.filter_map(|grant| match &grant.scope {
+            Scope::Team(team) => Some(team.clone()),
+            Scope::Cluster | Scope::App(_) => None,
+        });
+        teams.filter(|team| self.rights.role_on_team(team) >= Some(Role::Admin)).collect()
+    }
+
     /// Looks up an app on which the caller has at least `role`.
     pub(crate) async fn app(
         &self,
@@ -201,7 +211,7 @@ impl Visible {
     }
 }
 
-fn refused(denied: Denied, kind: &str, name: &str) -> Error {
+pub(crate) fn refused(denied: Denied, kind: &str, name: &str) -> Error {
     match denied {
         Denied::Hidden => Error::NotFound,
         Denied::Needs { needed, has } => forbidden(

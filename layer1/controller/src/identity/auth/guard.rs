@@ -5,15 +5,15 @@ use axum::extract::{FromRequestParts as _, MatchedPath, RawPathParams, Request, 
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use controller_api::App;
 use http::request::Parts;
 use kit_ids::AppId;
 
 use super::{Caller, Identity};
 use crate::error::{Error, Result, optional};
-use crate::identity::audit::Recorder;
+use crate::identity::audit::{self, Recorder};
 use crate::state::Controller;
 use crate::store;
+use crate::store::audit_draft::AuditScope;
 
 /// Who may call an endpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,13 +37,14 @@ pub(crate) fn guard(
     handler: MethodRouter<Controller>,
     controller: &Controller,
     rule: Rule,
+    scope: AuditScope,
     summary: &'static str,
 ) -> MethodRouter<Controller> {
-    handler.route_layer(from_fn_with_state((controller.clone(), rule, summary), enforce))
+    handler.route_layer(from_fn_with_state((controller.clone(), rule, scope, summary), enforce))
 }
 
 async fn enforce(
-    State((controller, rule, summary)): State<(Controller, Rule, &'static str)>,
+    State((controller, rule, scope, summary)): State<(Controller, Rule, AuditScope, &'static str)>,
     route: MatchedPath,
     caller: Caller,
     request: Request,
@@ -56,7 +57,7 @@ async fn enforce(
         _ if caller.is_authenticated() => {}
         _ => return super::unauthorized(),
     }
-    let recorder = Recorder::new(&controller, &caller, &parts, route.as_str(), summary);
+    let recorder = Recorder::new(&controller, &caller, &parts, route.as_str(), scope, summary);
     let handle = async {
         let authorized = match check(&controller, &caller, rule, &mut parts, &recorder).await {
             Ok(authorized) => authorized,
@@ -64,6 +65,11 @@ async fn enforce(
         };
         let request = Request::from_parts(parts, caller.until_revoked(&controller, body));
         let response = store::apps::with_pinned_name(authorized, next.run(request)).await;
+        if response.status().is_success()
+            && let Err(error) = recorder.record_copy().await
+        {
+            return error.into_response();
+        }
         response.map(|body| caller.stream_until_revoked(&controller, body))
     };
     let mut response = recorder.record(handle, Response::status).await;
@@ -86,23 +92,24 @@ async fn check(
         Rule::ClusterAdmin => caller.require_cluster_admin("this").map(|()| None)?,
         Rule::App(role) => Some(role).filter(|_| !caller.is_cluster_admin()),
     };
-    if role.is_none() && !recorder.is_change() {
+    if role.is_none() && !recorder.is_audited() {
         return Ok(None);
     }
-    let found = app_in_path(controller, parts).await?;
-    if let Some((_, app)) = found.as_ref().filter(|(_, app)| caller.role_on(app).is_some()) {
-        recorder.set_app(app);
+    let params = RawPathParams::from_request_parts(parts, &()).await.ok();
+    let param = |name: &str| Some(params.as_ref()?.iter().find(|(key, _)| *key == name)?.1);
+    if let Some(team) = param("team") {
+        audit::add_team(team);
+    }
+    let found = match param("app") {
+        Some(name) => optional(store::apps::find(&controller.client().await?, name).await)?,
+        None => None,
+    };
+    if let Some(app) = found.as_ref().filter(|app| caller.role_on(app).is_some()) {
+        audit::set_app(app);
     }
     // Without a role to check, the handler reports a missing app in its own order of validation.
     let Some(role) = role else { return Ok(None) };
-    let (name, app) = found.ok_or(Error::NotFound)?;
+    let (name, app) = param("app").zip(found).ok_or(Error::NotFound)?;
     caller.require(&app, role)?;
-    Ok(Some((name, store::apps::id(&app)?)))
-}
-
-async fn app_in_path(controller: &Controller, parts: &mut Parts) -> Result<Option<(String, App)>> {
-    let Ok(params) = RawPathParams::from_request_parts(parts, &()).await else { return Ok(None) };
-    let Some((_, name)) = params.iter().find(|(key, _)| *key == "app") else { return Ok(None) };
-    let app = optional(store::apps::find(&controller.client().await?, name).await)?;
-    Ok(app.map(|app| (name.to_owned(), app)))
+    Ok(Some((name.to_owned(), store::apps::id(&app)?)))
 }

@@ -79,6 +79,7 @@ async fn claim_next(change: &Change<'_>, selection: Selection) -> Result<Option<
     store::builds::lock(change).await?;
     let Some(id) = store::builds::next(change.tx(), selection).await? else { return Ok(None) };
     let Some(next) = store::builds::unfinished(change, &id).await? else { return Ok(None) };
+    crate::identity::audit::add_apps([&next.build.app]);
     let Setup { env, operations } = store::builds::setup(change.tx(), &id).await?;
     let unreported = if next.attempts == 0 { &operations[..] } else { &[] };
     let (lines, failure) = setup::results(change.tx(), &next.build.app, unreported).await?;
@@ -144,6 +145,7 @@ pub(crate) async fn report(
     let running = store::builds::unfinished(&change, &id).await?;
     let running = running.filter(|running| running.claim == Some(auth::digest(&report.token)));
     let running = running.ok_or_else(lost)?;
+    crate::identity::audit::add_apps([&running.build.app]);
     store::builds::renew(&change, &id, LEASE).await?;
     // Any other position is that of a report whose response was lost.
     if report.position == running.output_length {

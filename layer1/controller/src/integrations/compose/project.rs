@@ -8,6 +8,7 @@ use kit_ids::{AppId, GroupId};
 use kit_pg::GenericClient;
 
 use crate::error::{Error, Result, optional};
+use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
@@ -61,6 +62,29 @@ async fn summaries(
     Ok(members)
 }
 
+/// The ID of a project, and the caller's role on it.
+pub(crate) async fn role(
+    db: &impl GenericClient,
+    caller: &Caller,
+    name: &str,
+) -> Result<Option<(GroupId, Role)>> {
+    Ok(find_group(db, caller, name).await?.map(|(group, _, role)| (group.id, role)))
+}
+
+/// None if the group is missing or hidden. The role is that on the team, or else the lowest on any service.
+async fn find_group(
+    db: &impl GenericClient,
+    caller: &Caller,
+    name: &str,
+) -> Result<Option<(Group, Members, Role)>> {
+    let group = optional(store::groups::find(db, name).await)?;
+    let Some(group) = group.filter(|group| group.name == name) else { return Ok(None) };
+    let members = summaries(db, &group.id, false).await?;
+    let on_services = members.values().map(|it| caller.role_on(&it.app)).min().flatten();
+    let role = caller.rights.role_on_team(&group.team).max(on_services);
+    Ok(role.map(|role| (group, members, role)))
+}
+
 /// A group on which the caller has a role. It is a project if it has settings.
 pub(super) struct Project {
     pub(super) group: Group,
@@ -72,19 +96,16 @@ pub(super) struct Project {
 }
 
 impl Project {
-    /// None if the group is missing or hidden. The role is that on the team, or else the lowest on any service.
+    /// None if the group is missing or hidden.
     pub(super) async fn find(
         db: &impl GenericClient,
         caller: &Caller,
         name: &str,
     ) -> Result<Option<Self>> {
-        let group = optional(store::groups::find(db, name).await)?;
-        let Some(group) = group.filter(|group| group.name == name) else { return Ok(None) };
-        let members = summaries(db, &group.id, false).await?;
-        let on_services = members.values().map(|it| caller.role_on(&it.app)).min().flatten();
-        let Some(role) = caller.rights.role_on_team(&group.team).max(on_services) else {
+        let Some((group, members, role)) = find_group(db, caller, name).await? else {
             return Ok(None);
         };
+        audit::add_team(&group.team);
         let settings = store::compose::settings(db, &group.id).await?;
         let latest = store::compose::operations::latest(db, &group.id).await?;
         Ok(Some(Self { group, settings, members, latest, role }))

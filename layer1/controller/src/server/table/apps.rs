@@ -3,39 +3,36 @@
 use controller_api as api;
 use controller_api::Role::{Admin, Deployer, Viewer};
 
-use super::row::{Row, delete, get, post};
+use super::row::{Cheap, Row, TeamAudit, Unaudited, delete, get, post};
 use crate::apps;
 use crate::apps::events;
 use crate::identity::auth::Rule::{App, Authenticated};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
 
+#[rustfmt::skip]
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        get("/apps", Authenticated, apps::list, "List apps").filtered().returns::<Vec<api::App>>(),
-        post("/apps", Authenticated, apps::create, "Create an app")
+        get("/apps", Authenticated, Unaudited, Cheap, apps::list, "List apps")
+            .filtered()
+            .returns::<Vec<api::App>>(),
+        post("/apps", Authenticated, TeamAudit, Cheap, apps::create, "Create an app")
             .checks(Admin, "the team")
             .takes::<api::App>()
             .limit(BodyLimit::LARGE)
             .returns::<api::App>(),
-        get("/apps/{app}", App(Viewer), apps::get, "Get an app").returns::<api::App>(),
-        post("/apps/{app}", App(Deployer), apps::update, "Change an app's settings")
+        get("/apps/{app}", App(Viewer), Unaudited, Cheap, apps::get, "Get an app").returns::<api::App>(),
+        post("/apps/{app}", App(Deployer), TeamAudit, Cheap, apps::update, "Change an app's settings")
             .takes::<api::AppUpdate>()
             .limit(BodyLimit::LARGE)
             .returns::<api::App>(),
-        delete("/apps/{app}", App(Admin), apps::deletion::delete, "Delete an app").note(
-            "Also deletes its jobs, routes, and the releases and resources that no other app uses.",
-        ),
-        get("/apps/{app}/info", App(Viewer), apps::info::get, "Summarize an app")
+        delete("/apps/{app}", App(Admin), TeamAudit, Cheap, apps::deletion::delete, "Delete an app")
+            .note("Also deletes its jobs, routes, and the releases and resources that no other app uses."),
+        get("/apps/{app}/info", App(Viewer), Unaudited, Cheap, apps::info::get, "Summarize an app")
             .returns::<api::AppInfo>(),
-        get(
-            "/apps/{app}/status",
-            App(Viewer),
-            apps::status::get,
-            "Get an app's state and problems",
-        )
-        .returns::<api::AppStatus>(),
-        get("/app-statuses", Authenticated, apps::status::list, "List the states of apps")
+        get("/apps/{app}/status", App(Viewer), Unaudited, Cheap, apps::status::get, "Get an app's state and problems")
+            .returns::<api::AppStatus>(),
+        get("/app-statuses", Authenticated, Unaudited, Cheap, apps::status::list, "List the states of apps")
             .note("Failed and degraded apps come first; otherwise they are sorted by name.")
             .filtered()
             .query::<String>("search", "A part of the name of the app or its team.")
@@ -43,15 +40,15 @@ pub(super) fn rows() -> Vec<Row> {
             .query::<i64>("offset", "The number of apps to skip.")
             .query::<i64>("count", "The maximum number of apps.")
             .returns::<api::AppStatusList>(),
-        post("/apps/{app}/meta", App(Deployer), apps::update_meta, "Replace an app's metadata")
+        post("/apps/{app}/meta", App(Deployer), TeamAudit, Cheap, apps::update_meta, "Replace an app's metadata")
             .takes::<api::AppUpdate>()
             .limit(BodyLimit::LARGE)
             .returns::<api::App>(),
-        post("/apps/{app}/rename", App(Admin), apps::rename::rename, "Rename an app")
+        post("/apps/{app}/rename", App(Admin), TeamAudit, Cheap, apps::rename::rename, "Rename an app")
             .takes::<api::NewName>()
             .extension(Decoding::IgnoreNulls)
             .returns::<api::AppRename>(),
-        get("/events", Authenticated, events::list_or_stream, "List or stream events")
+        get("/events", Authenticated, Unaudited, Cheap, events::list_or_stream, "List or stream events")
             .note("Returns a list, newest first, if `Accept` is exactly `application/json`.")
             .filtered()
             .query::<String>("app_id", "The name or ID of an app.")
@@ -64,7 +61,7 @@ pub(super) fn rows() -> Vec<Row> {
             .header::<i64>("Last-Event-Id", "Resume the stream after this event.")
             .returns::<Vec<api::Event>>()
             .streams::<api::Event>(),
-        get("/events/{id}", Authenticated, events::get, "Get an event")
+        get("/events/{id}", Authenticated, Unaudited, Cheap, events::get, "Get an event")
             .checks(Viewer, "the event's app")
             .returns::<api::Event>(),
     ]

@@ -3,14 +3,15 @@
 use controller_api as api;
 use controller_api::Role;
 
-use super::row::{Row, post};
+use super::row::{Cheap, Row, Unaudited, post};
 use crate::apps::authorize;
 use crate::identity::auth::Rule::Authenticated;
 use crate::request::Decoding;
 
+#[rustfmt::skip]
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        post("/authorize", Authenticated, authorize::post, "Check that a push or pull is allowed")
+        post("/authorize", Authenticated, Unaudited, Cheap, authorize::post, "Check that a push or pull is allowed")
             .note("`login` needs no role, `add-resource` needs admin, and `legacy-push` needs cluster-admin.")
             .checks(Role::Deployer, "`app`")
             .takes::<api::AuthorizeRequest>()

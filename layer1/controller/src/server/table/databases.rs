@@ -3,80 +3,51 @@
 use controller_api as api;
 use controller_api::Role::{Admin, Viewer};
 
-use super::row::{Row, delete, get, patch, post};
+use super::row::{
+    Cheap, ClusterAudit, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post,
+};
 use crate::apps::resources::backups;
 use crate::apps::resources::servers::endpoints;
 use crate::apps::{databases, deletion};
 use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 use crate::request::Decoding;
-use crate::server::admission::Work;
 
+#[rustfmt::skip]
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        get("/database-servers", Authenticated, endpoints::list, "List the servers of teams")
+        get("/database-servers", Authenticated, Unaudited, Cheap, endpoints::list, "List the servers of teams")
             .filtered()
             .returns::<Vec<api::TeamServer>>(),
-        get("/database-servers/{name}", Authenticated, endpoints::get, "Get a team's server")
+        get("/database-servers/{name}", Authenticated, Unaudited, Cheap, endpoints::get, "Get a team's server")
             .checks(Viewer, "the team, or an app with a database on the server")
             .returns::<api::TeamServer>(),
-        patch(
-            "/database-servers/{name}",
-            Authenticated,
-            endpoints::change,
-            "Resize a team's server",
-        )
-        .checks(Admin, "the team")
-        .takes::<api::TeamServerChange>()
-        .returns::<api::TeamServer>(),
-        delete(
-            "/database-servers/{name}",
-            Authenticated,
-            deletion::servers::delete,
-            "Delete a team's server",
-        )
-        .note("It must have no resources. The removed databases that it keeps are destroyed.")
-        .checks(Admin, "the team"),
-        post(
-            "/database-servers/{name}/start",
-            ClusterAdmin,
-            endpoints::start,
-            "Start a team's server",
-        )
-        .returns::<api::TeamServer>(),
-        get("/databases/{service}", ClusterAdmin, databases::get, "Describe the servers")
+        patch("/database-servers/{name}", Authenticated, TeamAudit, Cheap, endpoints::change, "Resize a team's server")
+            .checks(Admin, "the team")
+            .takes::<api::TeamServerChange>()
+            .returns::<api::TeamServer>(),
+        delete("/database-servers/{name}", Authenticated, TeamAudit, Cheap, deletion::servers::delete, "Delete a team's server")
+            .note("It must have no resources. The removed databases that it keeps are destroyed.")
+            .checks(Admin, "the team"),
+        post("/database-servers/{name}/start", ClusterAdmin, TeamAudit, Cheap, endpoints::start, "Start a team's server")
+            .returns::<api::TeamServer>(),
+        get("/databases/{service}", ClusterAdmin, Unaudited, Cheap, databases::get, "Describe the servers")
             .returns::<api::DatabaseCluster>(),
-        post("/databases/{service}/failover", ClusterAdmin, databases::fail_over, "Fail over")
+        post("/databases/{service}/failover", ClusterAdmin, ClusterAudit, Cheap, databases::fail_over, "Fail over")
             .takes::<appliance_api::driver::FailoverRequest>()
             .extension(Decoding::SyntaxErrors),
-        post(
-            "/databases/{service}/alone",
-            ClusterAdmin,
-            databases::continue_alone,
-            "Continue with one server",
-        )
-        .takes::<databases::Alone>()
-        .extension(Decoding::SyntaxErrors),
-        get("/databases/{service}/backups", Authenticated, backups::get, "List backups")
+        post("/databases/{service}/alone", ClusterAdmin, ClusterAudit, Cheap, databases::continue_alone, "Continue with one server")
+            .takes::<databases::Alone>()
+            .extension(Decoding::SyntaxErrors),
+        get("/databases/{service}/backups", Authenticated, Unaudited, Cheap, backups::get, "List backups")
             .checks(Viewer, "an app with a database of the service")
             .returns::<api::DatabaseBackups>(),
-        post(
-            "/databases/{service}/restores",
-            Authenticated,
-            backups::begin_restore,
-            "Restore to a point in time",
-        )
-        .checks(Admin, "the apps of both databases")
-        .takes::<api::DatabaseRestoreRequest>()
-        .admits(Work::Restore)
-        .extension(Decoding::SyntaxErrors)
-        .returns::<api::DatabaseRestore>(),
-        get(
-            "/databases/{service}/restores/{id}",
-            Authenticated,
-            backups::get_restore,
-            "Get a restore",
-        )
-        .checks(Admin, "the app of the target database")
-        .returns::<api::DatabaseRestore>(),
+        post("/databases/{service}/restores", Authenticated, TeamAudit, Restore, backups::begin_restore, "Restore to a point in time")
+            .checks(Admin, "the apps of both databases")
+            .takes::<api::DatabaseRestoreRequest>()
+            .extension(Decoding::SyntaxErrors)
+            .returns::<api::DatabaseRestore>(),
+        get("/databases/{service}/restores/{id}", Authenticated, Unaudited, Cheap, backups::get_restore, "Get a restore")
+            .checks(Admin, "the app of the target database")
+            .returns::<api::DatabaseRestore>(),
     ]
 }

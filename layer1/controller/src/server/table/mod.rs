@@ -1,5 +1,6 @@
-//! The route table: every endpoint with its access rule, handler and body types. The router and the OpenAPI document are
-//! built from it, and the authorization test and the API reference from that document.
+//! The route table: every endpoint with its access rule, audit scope, cost class, handler and body types. The router and
+//! the OpenAPI document are built from it, and the tests of authorization and auditing and the API reference from that
+//! document. The rows are formatted by hand, because rustfmt would give each argument a line.
 
 pub(super) mod bodies;
 pub(super) mod row;
@@ -25,6 +26,7 @@ mod hosts;
 mod jobs;
 mod logs;
 mod metrics;
+mod operations;
 mod quotas;
 mod releases;
 mod resources;
@@ -63,6 +65,7 @@ pub(super) fn topics() -> Vec<Topic> {
         ("Logs", logs::rows()),
         ("Routes", routes::rows()),
         ("Resources", resources::rows()),
+        ("Operations", operations::rows()),
         ("Database servers", databases::rows()),
         ("Volumes", volumes::rows()),
         ("Log drains", drains::rows()),

@@ -4,14 +4,15 @@ use appliance_api::transfer::MEDIA_TYPE as TRANSFER;
 use controller_api as api;
 use controller_api::Role::{Admin, Deployer, Viewer};
 
-use super::row::{Row, delete, get, patch, post, put};
+use super::row::{
+    Cheap, ClusterAudit, Plan, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post, put,
+};
 use crate::apps::resources::{
     self, activity, copies, dumps, engines, info, logins, operations, providers, redis, tunnel,
 };
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
-use crate::server::admission::Work;
 
 const RESOURCES: &str = "/providers/{provider}/resources";
 const REMOVED: &str = "/providers/{provider}/removed-resources";
@@ -26,152 +27,125 @@ const COPY: &str = "/providers/{provider}/resources/{id}/copy";
 const READ_ONLY_LOGIN: &str = "/apps/{app}/resources/{id}/read-only-login";
 const OWNER: &str = "the resource's app";
 
+#[rustfmt::skip]
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        get("/providers", Authenticated, providers::list, "List providers")
+        get("/providers", Authenticated, Unaudited, Cheap, providers::list, "List providers")
             .returns::<Vec<api::Provider>>(),
-        post("/providers", ClusterAdmin, providers::create, "Add a provider")
+        post("/providers", ClusterAdmin, ClusterAudit, Cheap, providers::create, "Add a provider")
             .takes::<api::Provider>()
             .returns::<api::Provider>(),
-        get("/providers/{provider}", Authenticated, providers::get, "Get a provider")
+        get("/providers/{provider}", Authenticated, Unaudited, Cheap, providers::get, "Get a provider")
             .returns::<api::Provider>(),
-        get(
-            "/providers/{provider}/status",
-            Authenticated,
-            engines::get_status,
-            "Describe a provider",
-        )
-        .returns::<api::ProviderStatus>(),
-        post(
-            "/providers/{provider}/start",
-            Authenticated,
-            engines::post_start,
-            "Start a database engine",
-        )
-        .checks(Admin, "any app")
-        .returns::<api::ProviderStatus>(),
-        get("/resources", Authenticated, resources::list, "List resources")
+        get("/providers/{provider}/status", Authenticated, Unaudited, Cheap, engines::get_status, "Describe a provider")
+            .returns::<api::ProviderStatus>(),
+        post("/providers/{provider}/start", Authenticated, ClusterAudit, Cheap, engines::post_start, "Start a database engine")
+            .checks(Admin, "any app")
+            .returns::<api::ProviderStatus>(),
+        get("/resources", Authenticated, Unaudited, Cheap, resources::list, "List resources")
             .filtered()
             .returns::<Vec<api::Resource>>(),
-        get(RESOURCES, Authenticated, resources::list_of_provider, "List a provider's resources")
+        get(RESOURCES, Authenticated, Unaudited, Cheap, resources::list_of_provider, "List a provider's resources")
             .filtered()
             .returns::<Vec<api::Resource>>(),
-        post(RESOURCES, Authenticated, resources::provision, "Create a resource")
+        post(RESOURCES, Authenticated, TeamAudit, Cheap, resources::provision, "Create a resource")
             .checks(Admin, "each of its apps")
             .takes::<api::ResourceReq>()
             .returns::<api::Resource>(),
-        get(REMOVED, Authenticated, resources::list_removed, "List removed resources")
+        get(REMOVED, Authenticated, Unaudited, Cheap, resources::list_removed, "List removed resources")
             .filtered()
             .returns::<Vec<api::RemovedResource>>(),
-        get(RESOURCE, Authenticated, resources::get, "Get a resource")
+        get(RESOURCE, Authenticated, Unaudited, Cheap, resources::get, "Get a resource")
             .checks(Viewer, OWNER)
             .returns::<api::Resource>(),
-        put(RESOURCE, ClusterAdmin, resources::put, "Record an existing resource")
+        put(RESOURCE, ClusterAdmin, TeamAudit, Cheap, resources::put, "Record an existing resource")
             .takes::<api::Resource>()
             .limit(BodyLimit::MEDIUM)
             .returns::<api::Resource>(),
-        delete(RESOURCE, Authenticated, resources::delete, "Remove a resource")
+        delete(RESOURCE, Authenticated, TeamAudit, Cheap, resources::delete, "Remove a resource")
             .checks(Admin, OWNER)
             .query::<bool>("now", "Destroy its data at once.")
             .query::<String>("app", "Fail unless this app has the resource.")
             .returns::<api::Resource>(),
-        put(LINK, App(Admin), resources::add_app, "Attach a resource to an app")
+        put(LINK, App(Admin), TeamAudit, Cheap, resources::add_app, "Attach a resource to an app")
             .note("Also requires the role on the resource's app.")
             .returns::<api::Resource>(),
-        delete(LINK, App(Admin), resources::remove_app, "Detach a resource from an app")
+        delete(LINK, App(Admin), TeamAudit, Cheap, resources::remove_app, "Detach a resource from an app")
             .returns::<api::Resource>(),
-        get(USAGE, Authenticated, resources::usage, "Get a resource's size and state")
+        get(USAGE, Authenticated, Unaudited, Cheap, resources::usage, "Get a resource's size and state")
             .checks(Viewer, OWNER)
             .returns::<api::ResourceUsage>(),
-        post(CREDENTIALS, Authenticated, resources::rotate, "Rotate a resource's credentials")
+        post(CREDENTIALS, Authenticated, TeamAudit, Cheap, resources::rotate, "Rotate a resource's credentials")
             .checks(Admin, OWNER)
             .returns::<api::Resource>(),
-        get(DUMP, Authenticated, dumps::dump, "Dump a resource")
+        get(DUMP, Authenticated, TeamAudit, Cheap, dumps::dump, "Dump a resource")
             .checks(Deployer, OWNER)
             .downloads("application/octet-stream")
             .downloads(TRANSFER),
-        put(DUMP, Authenticated, dumps::restore, "Restore a dump")
+        put(DUMP, Authenticated, TeamAudit, Restore, dumps::restore, "Restore a dump")
             .checks(Admin, OWNER)
             .uploads("application/octet-stream")
             .limit(BodyLimit::STREAM)
-            .admits(Work::Restore)
             .downloads(TRANSFER),
-        post(LOAD, Authenticated, dumps::load, "Restore a PostgreSQL dump in one transaction")
+        post(LOAD, Authenticated, TeamAudit, Restore, dumps::load, "Restore a PostgreSQL dump in one transaction")
             .checks(Deployer, OWNER)
             .query::<bool>("clean", "Also drop the objects that are not in the dump.")
             .uploads("application/octet-stream")
             .limit(BodyLimit::STREAM)
-            .admits(Work::Restore)
             .downloads(TRANSFER),
-        post(COPY, Authenticated, dumps::copy, "Replace a resource's data with another's")
+        post(COPY, Authenticated, TeamAudit, Restore, dumps::copy, "Replace a resource's data with another's")
             .checks(Admin, OWNER)
             .takes::<api::CopyRequest>()
-            .admits(Work::Restore)
             .extension(Decoding::SyntaxErrors)
             .downloads(TRANSFER),
-        get(
-            "/apps/{app}/resources",
-            App(Viewer),
-            resources::list_of_app,
-            "List an app's resources",
-        )
-        .returns::<Vec<api::Resource>>(),
-        post("/apps/{app}/operations", App(Admin), operations::start, "Start an operation")
-            .note(
-                "It continues without the client. A request that equals that of a running operation returns that one. \
-                 Also requires the roles that the single steps require on the resources' apps.",
-            )
+        get("/apps/{app}/resources", App(Viewer), Unaudited, Cheap, resources::list_of_app, "List an app's resources")
+            .returns::<Vec<api::Resource>>(),
+        post("/apps/{app}/operations", App(Admin), TeamAudit, Plan, operations::start, "Start an operation")
+            .note("It continues without the client. A request that equals that of a running operation returns that one. \
+                    Also requires the roles that the single steps require on the resources' apps.")
             .takes::<api::OperationRequest>()
-            .admits(Work::Plan)
             .returns::<api::Operation>(),
-        get("/apps/{app}/operations", App(Viewer), operations::list, "List an app's operations")
+        get("/apps/{app}/operations", App(Viewer), Unaudited, Cheap, operations::list, "List an app's operations")
             .query::<bool>("moves", "Include the kind `move`, which clients up to 0.4.0 cannot decode.")
             .returns::<Vec<api::Operation>>(),
-        get("/apps/{app}/operations/{id}", App(Viewer), operations::get, "Get an operation")
+        get("/apps/{app}/operations/{id}", App(Viewer), Unaudited, Cheap, operations::get, "Get an operation")
             .note("To follow it, poll until its status is not `running`.")
             .returns::<api::Operation>(),
-        get("/apps/{app}/resources/{id}/info", App(Viewer), info::get, "Describe a database")
+        get("/apps/{app}/resources/{id}/info", App(Viewer), Unaudited, Cheap, info::get, "Describe a database")
             .returns::<api::ResourceInfo>(),
-        get("/apps/{app}/resources/{id}/copies", App(Admin), copies::list, "List the copies of a resource's password")
+        get("/apps/{app}/resources/{id}/copies", App(Admin), Unaudited, Plan, copies::list, "List the copies of a resource's password")
             .note("A rotation updates them only on request. Also requires the role on the resource's app.")
-            .admits(Work::Plan)
             .returns::<api::PasswordCopies>(),
-        get("/apps/{app}/resources/{id}/sessions", App(Deployer), activity::sessions, "List a database's sessions")
+        get("/apps/{app}/resources/{id}/sessions", App(Deployer), Unaudited, Cheap, activity::sessions, "List a database's sessions")
             .returns::<Vec<api::DatabaseSession>>(),
-        post("/apps/{app}/resources/{id}/sessions/close", App(Deployer), activity::close_sessions, "Close a database's sessions")
+        post("/apps/{app}/resources/{id}/sessions/close", App(Deployer), TeamAudit, Cheap, activity::close_sessions, "Close a database's sessions")
             .takes::<api::SessionSelection>()
             .returns::<api::ClosedSessions>(),
-        get("/apps/{app}/resources/{id}/slow-queries", App(Deployer), activity::slow_queries, "List a database's slow queries")
+        get("/apps/{app}/resources/{id}/slow-queries", App(Deployer), Unaudited, Cheap, activity::slow_queries, "List a database's slow queries")
             .returns::<Vec<api::SlowQuery>>(),
-        get("/apps/{app}/resources/{id}/log", App(Deployer), activity::log, "Read the log of a database's server")
+        get("/apps/{app}/resources/{id}/log", App(Deployer), Unaudited, Cheap, activity::log, "Read the log of a database's server")
             .note("Unless the server is dedicated to the database, it also requires the role on the server's team.")
             .query::<u32>("lines", "How many of the last lines, up to 1000; by default 100.")
             .returns::<Vec<api::LogLine>>(),
-        get("/apps/{app}/resources/{id}/urls", App(Deployer), logins::urls, "Get a database's URLs")
+        get("/apps/{app}/resources/{id}/urls", App(Deployer), Unaudited, Cheap, logins::urls, "Get a database's URLs")
             .returns::<api::ResourceUrls>(),
-        put(READ_ONLY_LOGIN, App(Admin), logins::add_read_only, "Add a read-only login")
+        put(READ_ONLY_LOGIN, App(Admin), TeamAudit, Cheap, logins::add_read_only, "Add a read-only login")
             .note("Also requires the role on the resource's app."),
-        delete(READ_ONLY_LOGIN, App(Admin), logins::remove_read_only, "Remove the read-only login")
+        delete(READ_ONLY_LOGIN, App(Admin), TeamAudit, Cheap, logins::remove_read_only, "Remove the read-only login")
             .note("Also requires the role on the resource's app."),
-        post("/apps/{app}/resources/{id}/console-login", App(Deployer), logins::open_console, "Create a temporary login")
+        post("/apps/{app}/resources/{id}/console-login", App(Deployer), TeamAudit, Cheap, logins::open_console, "Create a temporary login")
             .note("It can change the database, and works while the owner is at its connection limit.")
             .returns::<api::DatabaseLogin>(),
-        get(SETTINGS, App(Viewer), redis::get, "Get the settings of a Redis database")
+        get(SETTINGS, App(Viewer), Unaudited, Cheap, redis::get, "Get the settings of a Redis database")
             .returns::<api::RedisSettings>(),
-        patch(SETTINGS, App(Admin), redis::change, "Change the settings of a Redis database")
+        patch(SETTINGS, App(Admin), TeamAudit, Cheap, redis::change, "Change the settings of a Redis database")
             .note("Also requires the role on the resource's app.")
             .takes::<api::RedisSettingsChange>()
             .returns::<api::RedisSettings>(),
-        post("/apps/{app}/resources/{id}/reset", App(Admin), dumps::reset, "Empty a database")
-            .admits(Work::Restore)
+        post("/apps/{app}/resources/{id}/reset", App(Admin), TeamAudit, Restore, dumps::reset, "Empty a database")
             .downloads(TRANSFER),
-        post(
-            "/apps/{app}/resources/{id}/tunnel",
-            App(Deployer),
-            tunnel::open,
-            "Connect to a database",
-        )
-        .upgrades()
-        .extension(tunnel::Slots::default()),
+        post("/apps/{app}/resources/{id}/tunnel", App(Deployer), TeamAudit, Cheap, tunnel::open, "Connect to a database")
+            .upgrades()
+            .extension(tunnel::Slots::default()),
     ]
 }

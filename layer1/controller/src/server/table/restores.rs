@@ -3,39 +3,39 @@
 use controller_api as api;
 use controller_api::Role::Admin;
 
-use super::row::{Row, get, post};
+use super::row::{Cheap, Row, TeamAudit, Unaudited, get, post};
 use crate::identity::auth::Rule::Authenticated;
 use crate::integrations::backup::restores::{self, catalog};
 
 const TEAM_ADMINS: &str = "Only a team's admins get its entries.";
 
+#[rustfmt::skip]
 pub(super) fn rows() -> Vec<Row> {
     vec![
-        get("/backups", Authenticated, catalog::list, "List the backups of an app or project")
+        get("/backups", Authenticated, Unaudited, Cheap, catalog::list, "List the backups of an app or project")
             .note(TEAM_ADMINS)
             .filtered()
             .required_query::<String>("kind", "`app` or `project`.")
             .required_query::<String>("name", "A name that it has or had.")
             .returns::<Vec<api::StoredBackup>>(),
-        get(
-            "/backups/deleted",
-            Authenticated,
-            catalog::list_deleted,
-            "List deleted apps and projects in backups",
-        )
-        .note(TEAM_ADMINS)
-        .filtered()
-        .returns::<Vec<api::DeletedSource>>(),
-        get("/restores", Authenticated, restores::list, "List restores")
+        get("/backups/deleted", Authenticated, Unaudited, Cheap, catalog::list_deleted, "List deleted apps and projects in backups")
+            .note(TEAM_ADMINS)
+            .filtered()
+            .returns::<Vec<api::DeletedSource>>(),
+        get("/restores", Authenticated, Unaudited, Cheap, restores::list, "List restores")
             .note(TEAM_ADMINS)
             .filtered()
             .returns::<Vec<api::Restore>>(),
-        post("/restores", Authenticated, restores::start, "Restore from a backup")
+        post("/restores", Authenticated, TeamAudit, Cheap, restores::start, "Restore from a backup")
             .note("If the same restore is running, the response is that one.")
             .checks(Admin, "the source's team at the time of the backup, and the target's team")
             .takes::<api::RestoreRequest>()
             .returns::<api::Restore>(),
-        get("/restores/{id}", Authenticated, restores::get, "Get a restore")
+        get("/restores/{id}", Authenticated, Unaudited, Cheap, restores::get, "Get a restore")
+            .checks(Admin, "the target's team")
+            .returns::<api::Restore>(),
+        post("/restores/{id}/undo", Authenticated, TeamAudit, Cheap, restores::undo::start, "Undo a restore")
+            .note("The response is a new restore, which switches back to what this one has replaced.")
             .checks(Admin, "the target's team")
             .returns::<api::Restore>(),
     ]

@@ -1,4 +1,5 @@
-//! One endpoint of the route table.
+//! One endpoint of the route table. Its constructor takes everything that must not be forgotten: the access rule, the
+//! audit scope and the cost class.
 
 use axum::handler::Handler;
 use axum::routing::MethodRouter;
@@ -8,9 +9,14 @@ use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::identity::auth::Rule;
 use crate::request::body_limit::BodyLimit;
-use crate::server::admission::Work;
+use crate::server::admission::Cost;
+pub(super) use crate::server::admission::Cost::{Cheap, Plan, Restore, Upload};
 use crate::server::schemas::SchemaFn;
 use crate::state::Controller;
+use crate::store::audit_draft::AuditScope;
+pub(super) use crate::store::audit_draft::AuditScope::{
+    AllTeamsAudit, ClusterAudit, TeamAudit, Unaudited,
+};
 
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const EVENT_STREAM: &str = "text/event-stream";
@@ -22,6 +28,8 @@ pub(crate) struct Row {
     pub(crate) method: Text,
     pub(crate) path: Text,
     pub(crate) rule: Rule,
+    pub(crate) audit: AuditScope,
+    pub(crate) cost: Cost,
     pub(crate) handler: MethodRouter<Controller>,
     pub(crate) summary: Text,
     pub(crate) note: Text,
@@ -30,8 +38,6 @@ pub(crate) struct Row {
     pub(crate) parameters: Vec<Parameter>,
     pub(crate) request: Option<Content>,
     pub(crate) body_limit: BodyLimit,
-    /// Set if requests are expensive, and wait for a slot of their team.
-    pub(crate) work: Option<Work>,
     /// The alternatives for a successful response. Without any, its body is empty.
     pub(crate) responses: Vec<Content>,
     /// Whether the response can be `101 Switching Protocols`.
@@ -56,12 +62,12 @@ pub(crate) struct Content {
 
 macro_rules! constructors {
     ($($method:ident),*) => {$(
-        pub(crate) fn $method<H, T>(path: Text, rule: Rule, handler: H, summary: Text) -> Row
+        pub(crate) fn $method<H, T>(path: Text, rule: Rule, audit: AuditScope, cost: Cost, handler: H, summary: Text) -> Row
         where
             H: Handler<T, Controller>,
             T: 'static,
         {
-            Row::new(stringify!($method), path, rule, routing::$method(handler), summary)
+            Row::new(stringify!($method), path, rule, audit, cost, routing::$method(handler), summary)
         }
     )*};
 }
@@ -72,6 +78,8 @@ impl Row {
         method: Text,
         path: Text,
         rule: Rule,
+        audit: AuditScope,
+        cost: Cost,
         handler: MethodRouter<Controller>,
         summary: Text,
     ) -> Self {
@@ -79,6 +87,8 @@ impl Row {
             method,
             path,
             rule,
+            audit,
+            cost,
             handler,
             summary,
             note: "",
@@ -86,7 +96,6 @@ impl Row {
             parameters: Vec::new(),
             request: None,
             body_limit: BodyLimit::SMALL,
-            work: None,
             responses: Vec::new(),
             upgrades: false,
             requires_tls: false,
@@ -126,16 +135,9 @@ impl Row {
         Self { request: Some(Content { media_type: JSON, schema: Some(schema) }), ..self }
     }
 
-    /// The request has another body. It is [`Work::Upload`], unless the row names other work. A public endpoint has no
-    /// team, and only the limits of its callers.
+    /// The request has another body.
     pub(crate) fn uploads(self, media_type: Text) -> Self {
-        let work = self.work.or((self.rule != Rule::Public).then_some(Work::Upload));
-        Self { request: Some(Content { media_type, schema: None }), work, ..self }
-    }
-
-    /// Requests are expensive: each waits for a slot of its team before the handler runs.
-    pub(crate) fn admits(self, work: Work) -> Self {
-        Self { work: Some(work), ..self }
+        Self { request: Some(Content { media_type, schema: None }), ..self }
     }
 
     /// Replaces the default limits of the request body.

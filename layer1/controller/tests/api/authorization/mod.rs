@@ -1,6 +1,7 @@
 //! Calls every endpoint of the route table without a credential, as a stranger and with each role, and with hidden
 //! objects in every position. All responses are checked against the OpenAPI document and searched for secrets.
 
+mod audit;
 mod bodies;
 mod callers;
 mod case;

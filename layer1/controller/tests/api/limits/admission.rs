@@ -126,15 +126,18 @@ async fn one_team_floods_each_expensive_operation_while_another_works() {
 }
 
 #[tokio::test]
-async fn endpoints_that_stream_a_change_are_admitted() {
+async fn uploads_transfers_and_changes_of_projects_are_admitted() {
     let server = Server::start().await;
     let document = server.get("/openapi.json").await.json();
     for (path, operations) in document["paths"].as_object().unwrap() {
         for (method, operation) in operations.as_object().unwrap() {
             let responses = &operation["responses"]["200"]["content"];
             let is_transfer = responses.get(appliance_api::transfer::MEDIA_TYPE).is_some();
-            let is_upload = operation["x-body-limit"].get("idle_seconds").is_some();
-            if is_upload || is_transfer && method != "get" {
+            let body = operation["requestBody"]["content"].as_object();
+            let is_upload = body.is_some_and(|it| !it.contains_key("application/json"));
+            let is_project = method == "post"
+                && (path.starts_with("/compose/") || path.starts_with("/deleted-projects/"));
+            if is_upload || is_project || is_transfer && method != "get" {
                 assert!(operation["x-admission"].is_string(), "{method} {path}");
             }
             // Webhooks must not wait for the uploads of teams.

@@ -37,6 +37,19 @@ async fn the_team_at_the_time_of_the_backup_decides() {
     assert_eq!((done.error, done.team.as_str()), (None, "sales"));
     assert!(other.api().find_restore(&done.id).await.unwrap_err().is_not_found());
     assert!(other.api().restores().await.unwrap().is_empty());
+    assert!(!other.get("/audit").await.body.contains("POST /restores"));
+
+    // Both teams see a restore from one into the other.
+    let third = world.user("cat", "admin", On::Team("third")).await;
+    let request = RestoreRequest {
+        name: Some("given".to_owned()),
+        team: Some("third".to_owned()),
+        ..copy("shop")
+    };
+    follow(&world.api(), world.api().start_restore(&request).await.unwrap()).await;
+    for admin in [&world.admin, &third] {
+        assert_has(&admin.get("/audit").await.body, r#""target":"given""#);
+    }
 
     // The history has no moves from before the update that added it.
     world.sql("UPDATE ownerships SET team = 'bank' WHERE name = 'shop' AND team = 'sales'").await;

@@ -168,6 +168,7 @@ pub(crate) async fn start(
 ) -> Result<Json<TeamServer>> {
     let server = super::find(&controller.client().await?, &name).await?;
     audit::note("server", &server.app.name);
+    audit::add_team(server.app.team_name());
     let provider = server.provider.clone();
     Box::pin(super::start(&controller, &provider, &Placement::Team(Box::new(server)))).await?;
     names::repair(&controller, None).await?;
@@ -200,6 +201,7 @@ pub(crate) async fn find_own(db: &impl GenericClient, caller: &Caller, name: &st
     }
     audit::note("server", &server.name);
     audit::note("team", server.team_name());
+    audit::add_team(server.team_name());
     Ok(server)
 }
 
