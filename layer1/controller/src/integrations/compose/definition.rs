@@ -15,13 +15,16 @@ use controller_api::{
 use kit_ids::ReleaseId;
 
 use super::project::{self, Member, Members};
+use super::source::MAX_TARGET_MIB;
 use super::{members, routes};
 use crate::apps::groups::{self, membership};
 use crate::apps::hold;
 use crate::apps::releases::{self, Author};
-use crate::apps::resources::passwords::Replacement;
+use crate::apps::switch::DatabaseSwitch;
 use crate::error::{Error, Result, optional};
+use crate::identity::audit;
 use crate::identity::auth::Caller;
+use crate::request::check::MAX_APP_NAME;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
@@ -68,6 +71,7 @@ pub(crate) async fn create(
     definition: &Definition,
 ) -> Result<(Group, Members)> {
     let team = groups::check_create(change.tx(), caller, new).await?;
+    audit::add_team(&team);
     hold::refuse(change.tx(), &format!("create the project {}", new.name)).await?;
     let existing = optional(store::groups::find(change.tx(), &new.name).await)?;
     let group = match existing.filter(|it| it.team == team) {
@@ -114,6 +118,12 @@ pub(crate) async fn create(
     Ok((group, created))
 }
 
+/// Whether [`start`] needs the cluster's route lock. Its caller must take that before any other lock.
+pub(super) fn has_routes(definition: &Definition) -> bool {
+    let mut deployed = definition.services.values().filter_map(|it| it.state.deployed.as_ref());
+    deployed.any(|it| !it.service.routes.is_empty())
+}
+
 /// Records the first revision, so that a rollback repeats the operation if it fails.
 pub(crate) async fn start(
     controller: &Controller,
@@ -123,19 +133,22 @@ pub(crate) async fn start(
     definition: Definition,
     Start { origin, keeps_routes, adds_http_routes, is_stopped, mut warnings }: Start,
 ) -> Result<ComposeOperation> {
-    store::routes::lock(change).await?;
     let mut members = project::members(change.tx(), &group.id).await?;
     let mut target = set_deployed(change, &mut members, &definition, &mut warnings).await?;
     let own_domain = |app: &str| format!("{app}.{}", domain(controller));
     let renamed = definition.services.iter().filter(|_| !definition.domain.is_empty());
-    let renamed = BTreeMap::from_iter(renamed.filter_map(|(name, saved)| {
-        let old = format!("{}.{}", saved.app, definition.domain);
-        Some((old, own_domain(&members.get(name)?.app.name)))
-    }));
+    let renamed = renamed.filter_map(|(name, saved)| {
+        Some((saved.app.as_str(), own_domain(&members.get(name)?.app.name)))
+    });
+    let mut domains = DomainMove {
+        old_suffix: format!(".{}", definition.domain),
+        new_by_old_app: renamed.collect(),
+        capacity: MAX_TARGET_MIB << 20,
+    };
     let mut wanted = Vec::new();
     for (name, service) in &mut target.desired.services {
         let default = (!keeps_routes).then(|| own_domain(&service.app));
-        move_domains(service, &renamed, default.as_deref());
+        domains.apply(service, default.as_deref())?;
         wanted.extend(std::mem::take(&mut service.routes).into_iter().map(|it| (name.clone(), it)));
     }
     // A path needs the route of its whole domain, and a port that the cluster chooses must not be a requested one.
@@ -192,22 +205,15 @@ pub(crate) async fn replace_credentials(
     release: Option<ReleaseId>,
     databases: &[(Vars, Vars)],
 ) -> Result<()> {
-    let replacements =
-        Vec::from_iter(databases.iter().map(|(old, new)| Replacement::of_resource(old, Some(new))));
-    for mut schedule in store::schedules::of_app(change.tx(), &member.id).await? {
-        for replacement in &replacements {
-            if replacement.in_text(&mut schedule.settings.command) {
-                store::schedules::update(change, &schedule).await?;
-            }
-        }
-    }
-    let Some(id) = release else { return Ok(()) };
-    let before = store::releases::find_any(change.tx(), id.as_str()).await?;
+    let before = match &release {
+        Some(id) => store::releases::find_any(change.tx(), id.as_str()).await?,
+        None => controller_api::Release::default(),
+    };
     let mut release = before.clone();
-    for replacement in &replacements {
-        replacement.update(change, &member.id, &mut release).await?;
+    for (old, new) in databases {
+        Box::pin(DatabaseSwitch::new(old, new).apply(change, &member.id, &mut release)).await?;
     }
-    if release == before && member.app.release == before.id {
+    if before.id.is_none() || release == before && member.app.release == before.id {
         return Ok(());
     }
     super::deleted::set_release(change, by, member, release).await
@@ -282,26 +288,54 @@ fn set_order(desired: &mut Desired) {
     }
 }
 
-/// Replaces the default domains of the former apps, also in variables. With `default`, that replaces all other domains,
-/// and the cluster chooses the public ports.
-fn move_domains(service: &mut Service, renamed: &BTreeMap<String, String>, default: Option<&str>) {
-    for value in service.env.values_mut() {
-        let (Value::Text(text) | Value::Reference(text)) = value;
-        for (old, new) in renamed {
-            *text = text.replace(old, new);
+/// Replaces the default domains of the former apps with those of the new ones.
+struct DomainMove<'a> {
+    /// The former cluster's domain, after a dot.
+    old_suffix: String,
+    new_by_old_app: BTreeMap<&'a str, String>,
+    /// The bytes that are left for variables. A client chooses the old domains, which may be much shorter than the new ones.
+    capacity: usize,
+}
+
+impl DomainMove<'_> {
+    /// With `default`, that replaces the domains of all other routes, and the cluster chooses the public ports.
+    fn apply(&mut self, service: &mut Service, default: Option<&str>) -> Result<()> {
+        for Value::Text(text) | Value::Reference(text) in service.env.values_mut() {
+            *text = self.replace_in(text)?;
         }
-    }
-    for mut route in std::mem::take(&mut service.routes) {
-        match &mut route {
-            Route::Http { domain, .. } => {
-                if let Some(new) = renamed.get(domain.as_str()).map(String::as_str).or(default) {
-                    new.clone_into(domain);
+        for mut route in std::mem::take(&mut service.routes) {
+            match &mut route {
+                Route::Http { domain, .. } => {
+                    let app = domain.strip_suffix(&self.old_suffix);
+                    let new = app.and_then(|app| self.new_by_old_app.get(app));
+                    if let Some(new) = new.map(String::as_str).or(default) {
+                        new.clone_into(domain);
+                    }
+                }
+                Route::Tcp { public_port, .. } | Route::Udp { public_port, .. } => {
+                    *public_port = public_port.filter(|_| default.is_none());
                 }
             }
-            Route::Tcp { public_port, .. } | Route::Udp { public_port, .. } => {
-                *public_port = public_port.filter(|_| default.is_none());
-            }
+            service.routes.insert(route);
         }
-        service.routes.insert(route);
+        Ok(())
+    }
+
+    /// It reads the text once, so a new domain is never replaced again. The longest name of an app matches.
+    fn replace_in(&mut self, text: &str) -> Result<String> {
+        let mut result = String::new();
+        for piece in text.split_inclusive(&self.old_suffix) {
+            let head = piece.strip_suffix(&self.old_suffix).unwrap_or_default();
+            let found = (head.len().saturating_sub(MAX_APP_NAME)..head.len()).find_map(|start| {
+                Some((head.get(..start)?, self.new_by_old_app.get(head.get(start..)?)?.as_str()))
+            });
+            let (kept, new) = found.unwrap_or((piece, ""));
+            self.capacity = self.capacity.checked_sub(kept.len() + new.len()).ok_or_else(|| {
+                let what = format!("has more than {MAX_TARGET_MIB} MiB of variables with the new domains: use a shorter project name");
+                Error::field("definition", what)
+            })?;
+            result.extend([kept, new]);
+        }
+        Ok(result)
     }
 }

@@ -169,9 +169,12 @@ pub(crate) async fn restore(
         store::compose::deleted::find(change.tx(), &id).await?;
     caller.require_team(&team, Role::Admin)?;
     audit::note("project", &name);
-    store::routes::lock(&change).await?;
     let Contents { definition: saved, source, apps } =
         store::compose::deleted::take(&change, &id).await?;
+    // The routes are added last, but a later lock could deadlock with that of service names, which new apps take.
+    if definition::has_routes(&saved) || apps.values().any(|app| !app.routes.is_empty()) {
+        store::routes::lock(&change).await?;
+    }
     let (new, by) = (NewGroup { name, team }, (&caller, &author));
     let (group, members) =
         Box::pin(definition::create(&controller, &mut change, &caller, &new, &saved)).await?;

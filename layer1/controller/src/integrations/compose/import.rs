@@ -16,7 +16,7 @@ use super::project::{self, Project};
 use super::{MAX_ORIGIN, status};
 use crate::apps::hold;
 use crate::apps::releases::Author;
-use crate::apps::resources::passwords::Replacement;
+use crate::apps::switch::DatabaseSwitch;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -27,6 +27,7 @@ use crate::store::change::Change;
 use crate::store::compose::{Definition, operations};
 
 const FORMAT: u32 = 1;
+const MAX_DOMAIN: usize = 253;
 
 /// `GET /compose/P/definition`
 pub(crate) async fn export(
@@ -72,17 +73,21 @@ pub(crate) async fn start(
 ) -> Result<Json<ComposeOperation>> {
     audit::note("project", check::single_line(&name, MAX_ORIGIN));
     let mut client = controller.client().await?;
-    let mut change = Change::begin(&mut client).await?;
-    let project = Project::require(change.tx(), &caller, &name, Role::Admin).await?;
+    let Project { group, .. } = Project::require(&client, &caller, &name, Role::Admin).await?;
     let mut saved = parse(request.definition)?;
-    store::routes::lock(&change).await?;
-    let group = store::groups::lock(&change, &project.group.id).await?;
-    if operations::latest(change.tx(), &group.id).await?.is_some()
-        || !store::compose::revisions(change.tx(), &group.id).await?.is_empty()
-    {
-        return Err(ApiError::conflict("the project has been started before").into());
+    let by = (&caller, &author);
+    // This rewrites every release, so it must not hold the route lock. It can be repeated if the start fails.
+    if !request.databases.is_empty() {
+        let mut change = Change::begin(&mut client).await?;
+        let group = lock_unstarted(&change, &group).await?;
+        Box::pin(leave_originals(&mut change, by, &group, &mut saved, &request.databases)).await?;
+        change.commit().await?;
     }
-    hold::refuse(change.tx(), &format!("start the project {name}")).await?;
+    let mut change = Change::begin(&mut client).await?;
+    if definition::has_routes(&saved) {
+        store::routes::lock(&change).await?;
+    }
+    let group = lock_unstarted(&change, &group).await?;
     let how = Start {
         origin: "an export".to_owned(),
         keeps_routes: request.routes,
@@ -90,12 +95,21 @@ pub(crate) async fn start(
         is_stopped: request.stopped,
         warnings: Vec::new(),
     };
-    let by = (&caller, &author);
-    Box::pin(leave_originals(&mut change, by, &group, &mut saved, &request.databases)).await?;
     let operation =
         Box::pin(definition::start(&controller, &mut change, by, &group, saved, how)).await?;
     change.commit().await?;
     Ok(Json(operation))
+}
+
+async fn lock_unstarted(change: &Change<'_>, group: &Group) -> Result<Group> {
+    let group = store::groups::lock(change, &group.id).await?;
+    if operations::latest(change.tx(), &group.id).await?.is_some()
+        || !store::compose::revisions(change.tx(), &group.id).await?.is_empty()
+    {
+        return Err(ApiError::conflict("the project has been started before").into());
+    }
+    hold::refuse(change.tx(), &format!("start the project {}", group.name)).await?;
+    Ok(group)
 }
 
 /// Replaces the credentials of the exported databases in the apps and in the definition, from which later deployments
@@ -130,7 +144,7 @@ async fn leave_originals(
         definition::replace_credentials(change, by, member, release, &pairs).await?;
     }
     let replacements =
-        Vec::from_iter(pairs.iter().map(|(old, new)| Replacement::of_resource(old, Some(new))));
+        Vec::from_iter(pairs.iter().map(|(old, new)| DatabaseSwitch::new(old, new).exact()));
     let rewrite = |mut text: String| {
         for replacement in &replacements {
             replacement.in_text(&mut text);
@@ -160,5 +174,6 @@ fn parse(ComposeDefinition { format, data }: ComposeDefinition) -> Result<Defini
             format!("has format {format}, and this cluster reads {FORMAT}: update the cluster");
         return Err(Error::field("definition", what));
     }
-    serde_json::from_value(data).map_err(|_| damaged())
+    let parsed = serde_json::from_value::<Definition>(data).ok();
+    parsed.filter(|it| it.domain.len() <= MAX_DOMAIN).ok_or_else(damaged)
 }

@@ -21,7 +21,7 @@ use crate::store::compose::{Settings, Target};
 /// The files of one request.
 const MAX_FILES: usize = 2000;
 /// A project's definition as JSON, in which a file counts for each service that mounts it.
-const MAX_TARGET_MIB: usize = 8;
+pub(super) const MAX_TARGET_MIB: usize = 8;
 /// The options and template variables that a project keeps, as JSON.
 const MAX_SETTINGS_KIB: usize = 256;
 

@@ -5,6 +5,8 @@ mod data;
 mod deleted;
 mod drift;
 mod failures;
+mod imports;
+mod interruptions;
 mod rights;
 mod sources;
 mod world;
