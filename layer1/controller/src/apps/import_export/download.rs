@@ -30,14 +30,12 @@ pub(crate) async fn layer(
     let artifact = {
         let client = controller.client().await?;
         let app = store::apps::find(&client, &app).await?;
-        crate::identity::audit::set_app(&app);
         if !store::artifacts::is_owned_by(&client, &id, &store::apps::id(&app)?).await? {
             return Err(Error::NotFound);
         }
         store::artifacts::find(&client, &id).await?
     };
     let path = path_of(&artifact, &layer).ok_or(Error::NotFound)?;
-    crate::identity::audit::record_read(&controller).await?;
     let response = layers::client_for(controller.config())?.send(Request::get(&path)).await;
     let response = response.map_err(|error| {
         let cause = with_causes(&error);

@@ -69,6 +69,9 @@ pub(crate) async fn begin_restore(
     let (url, client) = (url(&caller, &service, "restores")?, controller.client().await?);
     if !caller.is_cluster_admin() {
         check_restore(&client, &caller, &service, &mut request).await?;
+    } else if let Some(target) = request.into.get(DATABASE) {
+        // The lookup adds the database's team to the audit entry.
+        optional(find_own(&client, &caller, &service, target).await)?;
     }
     let url = url + restore_query(&client, &caller, &service, &team, &request).await?.as_str();
     drop(client);
@@ -147,11 +150,12 @@ pub(crate) async fn check_source(
     if !host_api::is_platform_service(&format!("{service}-backup")) {
         return Err(Error::invalid(format!("{service} has no continuous backups")));
     }
-    if caller.is_cluster_admin() {
-        return Ok(());
+    // A cluster admin may also name a database that the controller has no record of.
+    let found = optional(find_own(db, caller, service, name).await)?;
+    if found.is_none() && !caller.is_cluster_admin() {
+        return Err(Error::field("database", "does not name a database of your apps"));
     }
-    let unknown = Error::field("database", "does not name a database of your apps");
-    find_own(db, caller, service, name).await.map(drop).map_err(|error| error.if_not_found(unknown))
+    Ok(())
 }
 
 async fn find_own(

@@ -152,6 +152,7 @@ pub(crate) async fn adopt(
             && name.matches(it)
             && it.id.as_ref().is_some_and(|id| id.as_str() == from)
     });
+    crate::identity::audit::add_apps(found.iter().flat_map(|it| &it.volume.app));
     let found = found.map(|it| it.volume).or(own).and_then(|it| it.id).ok_or_else(missing)?;
     refuse_taken_name(change.tx(), &id, &name.name).await?;
     let types = std::slice::from_ref(&name.job_type);
