@@ -34,10 +34,6 @@ pub mod clients {
     pub use crate::pages::clients::offers;
 }
 
-pub mod cluster_backup_continuous {
-    pub use crate::pages::cluster::backup::continuous::keeps_keys;
-}
-
 pub mod config {
     pub use crate::config::origin;
 }

@@ -1,18 +1,18 @@
 //! `flynn pg backups`: the continuous backup of all databases, made by the system app `postgres-backup`.
 
+use std::collections::BTreeMap;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use controller_api::{
-    BaseBackup, DatabaseBackups, JobState, Mount, Release, RestoreDrill, Timestamp,
+    BackupSetupRequest, BaseBackup, CONTINUOUS_BACKUP_APP as APP,
+    CONTINUOUS_BACKUP_PROCESS as PROCESS, DatabaseBackups, RestoreDrill, Timestamp,
 };
 use kit_backup::age::Identity;
 use kit_ids::ReleaseId;
-use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES, Storage};
+use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES};
 use kit_terminal::Table;
-use tokio::time::{Instant, sleep};
 
 use super::fork;
 use crate::connection::{Controller, optional};
@@ -21,20 +21,9 @@ use crate::database::postgres::PROVIDER;
 use crate::database::{Access, POSTGRES, Selection, all_databases, resolve};
 use crate::error::{Error, Result};
 use crate::render::{binary_size, precise_time};
-use crate::{deploy, role};
+use crate::{operation, role};
 
-const APP: &str = "postgres-backup";
-const PROCESS: &str = "backup";
-/// The mount point of the host directory in the job.
-const MOUNT_POINT: &str = "/backups";
-/// The service's variable with its private keys, separated by spaces.
-const KEYS: &str = "BACKUP_KEYS";
 const MAX_KEY_FILE: u64 = 64 << 10;
-/// How long the service may take to store its first file.
-const START_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long a problem must last to be reported: the previous job may still hold the replication slot.
-const FAILING_FOR: Duration = Duration::from_secs(15);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -53,7 +42,7 @@ enum Action {
         #[arg(value_name = "DIRECTORY|s3://BUCKET/PREFIX")]
         to: String,
         /// How many days back databases can be restored (initially 7)
-        #[arg(long, value_name = "days", value_parser = clap::value_parser!(u16).range(1..))]
+        #[arg(long, value_name = "days", value_parser = controller_api::duration::days)]
         keep_days: Option<u16>,
         /// Encrypt with the first private key in this file from age-keygen; further keys decrypt older backups. Keep
         /// the file outside the cluster: nothing can be restored without it (default: the current keys, if any)
@@ -91,12 +80,18 @@ pub(super) async fn run(args: Args, db: Option<&str>, context: &mut Context<'_>)
         Some(_) if args.json => Err(Error::msg("--json applies only to the list of backups")),
         Some(Action::Enable { to, keep_days, key_file, no_encryption }) => {
             let keys = key_file.map(|file| read_keys(&context.environment.directory.join(file)));
-            let keys = keys.transpose()?.or(no_encryption.then(String::new));
-            enable(&controller, &to, keep_days, keys, context).await
+            let request = BackupSetupRequest {
+                variables: bucket_variables(&to),
+                location: to,
+                keep_days,
+                replace_keys: no_encryption || keys.is_some(),
+                keys: keys.transpose()?.unwrap_or_default(),
+            };
+            enable(&controller, &request, context).await
         }
         Some(Action::Dump { time }) => dump(time, db, context).await,
         Some(Action::Disable) => {
-            scale(&controller, 0).await?;
+            disable(&controller).await?;
             context.stderr("Backups are disabled. Existing backups are kept.")
         }
         Some(Action::Restore { yes, time }) => {
@@ -176,8 +171,7 @@ fn drill_text(drill: Option<&RestoreDrill>) -> String {
     }
 }
 
-/// The value of [`KEYS`] for a key file.
-fn read_keys(file: &Path) -> Result<String> {
+fn read_keys(file: &Path) -> Result<Vec<String>> {
     let failed = |cause: String| {
         Error::msg(format!("cannot read the key file {}: {cause}", file.display()))
             .hint("create one with `age-keygen -o FILE`")
@@ -191,100 +185,25 @@ fn read_keys(file: &Path) -> Result<String> {
         return Err(failed("it is too large".to_owned()));
     }
     let keys = Identity::parse_file(&text).map_err(|error| failed(error.to_string()))?;
-    Ok(keys.iter().map(Identity::expose).collect::<Vec<_>>().join(" "))
+    Ok(keys.iter().map(Identity::expose).collect())
 }
 
-/// Reverts settings that do not work, so that a mistake does not stop the backups. `keys` replace the current ones.
+fn bucket_variables(location: &str) -> BTreeMap<String, String> {
+    let names = BUCKET_VARIABLES.into_iter().filter(|_| location.starts_with(BUCKET_SCHEME));
+    names.filter_map(|name| Some((name.to_owned(), std::env::var(name).ok()?))).collect()
+}
+
 async fn enable(
     controller: &Controller,
-    to: &str,
-    keep_days: Option<u16>,
-    keys: Option<String>,
+    request: &BackupSetupRequest,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let is_bucket = to.starts_with(BUCKET_SCHEME);
-    if !is_bucket && !to.starts_with('/') {
-        let forms = "expected the absolute path of a directory on the hosts, or s3://BUCKET/PREFIX";
-        return Err(Error::msg(format!("invalid backup location {to:?}: {forms}")));
-    }
-    let variable = |name: &str| std::env::var(name).ok().filter(|_| is_bucket);
-    Storage::new(to, &context.environment.directory, variable)?;
-    let (before, was_enabled) = (release(controller).await?, is_enabled(controller).await?);
-    let mut next = before.clone();
-    for name in BUCKET_VARIABLES {
-        next.env.remove(name);
-        next.env.extend(variable(name).map(|value| (name.to_owned(), value)));
-    }
-    next.env.insert("BACKUP_TO".to_owned(), if is_bucket { to } else { MOUNT_POINT }.to_owned());
-    next.env.extend(keep_days.map(|days| ("BACKUP_KEEP_DAYS".to_owned(), days.to_string())));
-    next.env.extend(keys.map(|keys| (KEYS.to_owned(), keys)));
-    next.env.retain(|name, value| name != KEYS || !value.is_empty());
-    let is_encrypted = next.env.contains_key(KEYS);
-    let (location, target) = (MOUNT_POINT.to_owned(), to.to_owned());
-    let mount = Mount { location, target, writeable: true, ..Mount::default() };
-    next.processes.entry(PROCESS.to_owned()).or_default().mounts =
-        Vec::from_iter((!is_bucket).then_some(mount));
-    switch_to(controller, &next, context).await?;
-    scale(controller, 1).await?;
-    if let Err(error) = wait_for_archiving(controller, is_encrypted).await {
-        scale(controller, u32::from(was_enabled)).await?;
-        switch_to(controller, &before, context).await?;
-        context.stderr(format!("Backups to {to} failed; the previous settings were restored."))?;
-        return Err(error);
-    }
-    if is_encrypted {
-        context.stderr("New backups are encrypted. Keep the key file outside the cluster: after the loss of the cluster, they cannot be restored without it.")?;
-    }
-    context.stderr("These backups lack the master keys of the controller's database. To recover that database from them, you also need a cluster backup, or the file from `flynn-host master-keys export`.")?;
-    context.stderr(format!(
-        "All databases are backed up to {to}. Run `flynn pg backups` to list the backups."
-    ))
-}
-
-async fn switch_to(
-    controller: &Controller,
-    wanted: &Release,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let deployed = deploy::change(controller, APP, context, |release| {
-        (release.env, release.processes) = (wanted.env.clone(), wanted.processes.clone());
-        Ok(())
-    });
-    deployed.await.map(drop)
-}
-
-async fn wait_for_archiving(controller: &Controller, is_encrypted: bool) -> Result<()> {
-    let (release, started) = (release(controller).await?.id, Instant::now());
-    let hint = format!("run `flynn -a {APP} log` to see the cause");
-    let mut failing_since = None;
-    while started.elapsed() < START_TIMEOUT {
-        sleep(POLL_INTERVAL).await;
-        let mut jobs = controller.jobs(APP).await?;
-        jobs.retain(|job| job.release == release);
-        if let Some(down) = jobs.iter().find(|job| job.state == Some(JobState::Down)) {
-            let failed = "the backup service failed to start";
-            return Err(match &down.host_error {
-                Some(cause) => Error::msg(format!("{failed}: {cause}")),
-                None => Error::msg(failed).hint(hint),
-            });
-        }
-        if jobs.iter().any(|job| job.state == Some(JobState::Up)) {
-            let mut backups = controller.database_backups(PROVIDER).await?;
-            if let Some(problem) = backups.problems.pop() {
-                if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
-                    return Err(Error::msg(problem));
-                }
-            } else if is_encrypted && !backups.encrypted {
-                // The previous job may still respond.
-                if failing_since.get_or_insert_with(Instant::now).elapsed() > FAILING_FOR {
-                    return Err(Error::unsupported("encrypted continuous backups"));
-                }
-            } else if backups.archived_until.is_some() {
-                return Ok(());
-            }
-        }
-    }
-    Err(Error::msg("timed out waiting for the first WAL file to be archived").hint(hint))
+    let started = controller.start_backup_setup(request).await;
+    let started =
+        started.map_err(|error| Error::requiring("this client's `pg backups enable`", error))?;
+    operation::announce(context)?;
+    let finished = operation::follow(controller, started, Some(APP), context).await?;
+    finished.error.map_or(Ok(()), |error| Err(Error::msg(error)))
 }
 
 pub(super) async fn require_enabled(controller: &Controller) -> Result<()> {
@@ -302,22 +221,17 @@ async fn is_enabled(controller: &Controller) -> Result<bool> {
     Ok(counts.get(PROCESS).is_some_and(|count| *count > 0))
 }
 
-async fn scale(controller: &Controller, count: u32) -> Result<()> {
+async fn disable(controller: &Controller) -> Result<()> {
     let release = release_id(controller).await?;
     let mut formation = optional(controller.formation(APP, &release).await)?.unwrap_or_default();
-    formation.processes = Some([(PROCESS.to_owned(), count)].into());
+    formation.processes = Some([(PROCESS.to_owned(), 0)].into());
     controller.put_formation(APP, &release, &formation).await?;
     Ok(())
 }
 
 async fn release_id(controller: &Controller) -> Result<ReleaseId> {
-    let id = release(controller).await?.id;
-    id.ok_or_else(|| Error::msg("the controller returned a release without an ID"))
-}
-
-async fn release(controller: &Controller) -> Result<Release> {
-    match optional(controller.app_release(APP).await)? {
-        Some(release) => Ok(release),
+    match optional(controller.app_release(APP).await)?.and_then(|release| release.id) {
+        Some(id) => Ok(id),
         None if role::is_cluster_admin(controller).await? => {
             Err(Error::unsupported("continuous backups"))
         }

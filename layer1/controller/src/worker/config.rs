@@ -17,6 +17,8 @@ pub const MIN_UPTIME: Duration = Duration::from_secs(5);
 const PROGRAM_ERROR_TIMEOUT: Duration = Duration::from_secs(25);
 /// The replicas of a new, empty server are ready in a fraction of this time.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(60);
+/// The previous job of the continuous backup may hold the replication slot for some seconds.
+const BACKUP_GRACE: Duration = Duration::from_secs(15);
 /// How long an image that was built may wait for its release: much longer than any push takes.
 const UNRELEASED: Duration = Duration::from_secs(24 * 3600);
 /// How often to check for such images.
@@ -44,6 +46,8 @@ pub struct Config {
     pub stuck_after: Duration,
     /// How long a database move waits for its target's replicas.
     pub replica_timeout: Duration,
+    /// How long a problem of the continuous backup must last before its new settings are reverted.
+    pub backup_grace: Duration,
     /// How long an image in the blob store may be without a release.
     pub unreleased: Duration,
     /// How often to check for such images.
@@ -73,6 +77,7 @@ impl Config {
             program_error_timeout: PROGRAM_ERROR_TIMEOUT,
             stuck_after: Duration::from_secs(15),
             replica_timeout: REPLICA_TIMEOUT,
+            backup_grace: BACKUP_GRACE,
             unreleased: UNRELEASED,
             collection: COLLECTION,
             alert_interval: ALERT_INTERVAL,

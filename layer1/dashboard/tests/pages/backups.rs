@@ -7,7 +7,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::response::IntoResponse as _;
 use controller_api::{BackupScheduleUpdate, BackupSettings};
-use fixture::On;
+use fixture::{On, eventually};
 use http::{Method, Uri};
 use parking_lot::Mutex;
 use serde_json::json;
@@ -15,6 +15,7 @@ use sha2::{Digest as _, Sha512};
 
 use crate::browser::Site;
 
+const APP: &str = "postgres-backup";
 const PAGE: &str = "/cluster/backups";
 const FORM: &str = "/cluster/backups/schedule";
 const SECRET: &str = "secret-of-the-bucket";
@@ -100,30 +101,44 @@ async fn a_schedule_keeps_its_credentials_and_never_shows_them() {
     assert!(admin.get(PAGE).await.body.contains("Set up scheduled backups"));
 }
 
+/// Waits for the latest setup of the continuous backup, and returns its page.
+async fn await_setup(site: &Site) -> String {
+    let api = site.cluster.api();
+    let latest = async || api.any_operations(None).await.unwrap().remove(0);
+    eventually("the setup has finished", async || latest().await.finished_at.is_some()).await;
+    format!("/operations/{}", latest().await.id)
+}
+
 #[tokio::test]
 async fn continuous_backup_is_turned_on_and_off() {
     let site = Site::start().await;
-    let (cluster, app) = (&site.cluster, "postgres-backup");
-    let release =
-        json!({"env": {"AWS_REGION": "former"}, "processes": {"backup": {"args": ["backup"]}}});
-    cluster.app_with(app, release, json!({"backup": 0})).await;
+    site.cluster.add_backup_service().await;
     let admin = site.login("root", "cluster-admin", On::Cluster).await;
-    let fields = [
-        ("_page", PAGE),
-        ("location", "s3://wal"),
-        ("key", "id"),
-        ("secret", SECRET),
-        ("days", "3"),
-    ];
-    let turn = async |state| admin.post(&format!("{PAGE}/continuous/{state}"), &fields).await;
-    let jobs = async || cluster.api().app_status(app).await.unwrap().jobs.desired;
-    for _ in 0..2 {
-        let done = turn("on").await;
-        assert_eq!((done.status, jobs().await), (303, 1), "{done:?}");
-        let env = cluster.env(app).await;
-        assert_eq!((&*env["BACKUP_TO"], env.get("AWS_REGION")), ("s3://wal", None));
-        assert_eq!((turn("off").await.status, jobs().await), (303, 0));
-    }
+    let turn = async |state: &str, location: &str| {
+        let fields = [
+            ("_page", PAGE),
+            ("location", location),
+            ("key", "id"),
+            ("secret", SECRET),
+            ("days", "3"),
+        ];
+        admin.post(&format!("{PAGE}/continuous/{state}"), &fields).await
+    };
+    let jobs = async || site.cluster.api().app_status(APP).await.unwrap().jobs.desired;
+
+    let failed = turn("on", "s3://denied").await.location;
+    assert_eq!(await_setup(&site).await, failed);
+    assert!(admin.get(&failed).await.body.contains("the storage returned 403"));
+    assert!(admin.get(PAGE).await.attributes("href").contains(&failed));
+    assert_eq!(jobs().await, 0);
+
+    let complete = turn("on", "s3://wal").await.location;
+    assert_eq!(await_setup(&site).await, complete);
+    assert_eq!(site.cluster.env(APP).await["BACKUP_TO"], "s3://wal");
+    assert_eq!(jobs().await, 1);
+    assert!(!admin.get(PAGE).await.body.contains("latest change"));
+    assert_eq!(turn("off", "").await.status, 303);
+    assert_eq!(jobs().await, 0);
 }
 
 #[tokio::test]
@@ -182,22 +197,37 @@ async fn a_team_admin_finds_backups_and_starts_restores() {
     let started =
         start(&[("replace", "on"), ("confirm", "shop"), ("only", "postgres, web:/data")]).await;
     let restore = cluster.api().restores().await.unwrap().remove(0);
-    assert_eq!(started.location, format!("/restores/{}", restore.id));
+    assert_eq!(started.location, format!("/operations/{}", restore.id));
     assert!(restore.replace && restore.only == ["postgres", "web:/data"], "{restore:?}");
-    for path in [started.location.as_str(), "/restores"] {
+    for path in [started.location.as_str(), "/operations", &format!("/restores/{}", restore.id)] {
         assert!(admin.get(path).await.body.contains("postgres, web:/data of shop"), "{path}");
     }
     assert_eq!(other.get(&started.location).await.status, 404);
+
+    let undo = format!("/restores/{}/undo", restore.id);
+    assert!(!admin.get(&started.location).await.attributes("action").contains(&undo));
+    cluster.kill_worker().await;
+    let report = r#"{"status": "complete", "undoable_until": "2100-01-01T00:00:00Z"}"#;
+    let progress = json!({"original": {"target": cluster.get("/apps/shop").await.field("id")}});
+    cluster
+        .sql(&format!(
+            "UPDATE restores SET finished_at = now(), report = report || '{report}', progress = '{progress}'"
+        ))
+        .await;
+    assert!(admin.get(&started.location).await.attributes("action").contains(&undo));
+    let undone = admin.post(&undo, &[("_page", &started.location)]).await;
+    let latest = cluster.api().restores().await.unwrap().remove(0);
+    assert_eq!(undone.location, format!("/operations/{}", latest.id));
+    assert_eq!(latest.undoes, Some(restore.id));
 }
 
 #[tokio::test]
 async fn the_forms_generate_a_key_and_show_it_once() {
     let site = Site::start().await;
-    let (cluster, app) = (&site.cluster, "postgres-backup");
+    let cluster = &site.cluster;
     cluster.app("controller").await;
-    let release =
-        json!({"env": {"BACKUP_KEYS": "earlier"}, "processes": {"backup": {"args": ["backup"]}}});
-    cluster.app_with(app, release, json!({"backup": 0})).await;
+    cluster.add_backup_service().await;
+    cluster.patch(&format!("/apps/{APP}/env"), r#"{"set": {"BACKUP_KEYS": "earlier"}}"#).await.ok();
     let admin = site.login("root", "cluster-admin", On::Cluster).await;
     let endpoint = start_bucket(&site, &[]).await;
     let generate = async |page: &str, action: &str| {
@@ -225,10 +255,7 @@ async fn the_forms_generate_a_key_and_show_it_once() {
     assert!(form.contains(r#"data-stored="true"><option value="Europe/Berlin">"#), "{form}");
     assert!(!form.contains(&private));
 
-    let refusal = "CHECK (new_processes->>'backup' IS DISTINCT FROM '1') NOT VALID";
-    cluster.sql(&format!("ALTER TABLE scale_requests ADD CONSTRAINT refusal {refusal}")).await;
-    let unstarted = generate(PAGE, "/cluster/backups/continuous/on").await;
-    cluster.sql("ALTER TABLE scale_requests DROP CONSTRAINT refusal").await;
     let private = generate(PAGE, "/cluster/backups/continuous/on").await;
-    assert_eq!(cluster.env(app).await["BACKUP_KEYS"], format!("{private} {unstarted} earlier"));
+    await_setup(&site).await;
+    assert_eq!(cluster.env(APP).await["BACKUP_KEYS"], format!("{private} earlier"));
 }

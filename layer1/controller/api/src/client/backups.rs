@@ -4,7 +4,9 @@ use http::{HeaderName, Method};
 use kit_http::{ClientError, Ignored, Request, Response};
 
 use super::Client;
-use crate::{BackupOutcome, BackupSchedule, BackupScheduleUpdate, Run};
+use crate::{
+    AnyOperation, BackupOutcome, BackupSchedule, BackupScheduleUpdate, BackupSetupRequest, Run,
+};
 
 type Result<T> = std::result::Result<T, ClientError>;
 
@@ -33,6 +35,11 @@ impl Client {
     pub async fn report_backup(&self, outcome: &BackupOutcome) -> Result<()> {
         let request = Request::new(Method::POST, "/backup/outcomes").json(outcome)?;
         self.http.call::<Ignored>(request).await.map(drop)
+    }
+
+    /// Starts the operation that enables the continuous backup. If the same one is running, it returns that.
+    pub async fn start_backup_setup(&self, request: &BackupSetupRequest) -> Result<AnyOperation> {
+        self.http.post_json("/backup/setups", request).await
     }
 
     /// Fails with status 404 if there is none.

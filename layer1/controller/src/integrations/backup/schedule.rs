@@ -190,11 +190,7 @@ fn missing() -> Error {
 /// No error quotes a key or a variable's value.
 fn validate(BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate) -> Result<()> {
     let BackupSettings { location, keep, encrypt_to, .. } = settings;
-    let is_text = |text: &str| text.len() <= MAX_TEXT && !text.contains(char::is_control);
-    let place = location.strip_prefix(BUCKET_SCHEME).filter(|place| is_text(place));
-    let bucket = place.and_then(|place| place.split('/').next()).unwrap_or_default();
-    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
-    if bucket.is_empty() || !bucket.bytes().all(is_name) {
+    if !is_bucket(location) {
         return Err(Error::invalid(
             "invalid location: expected s3://BUCKET/PREFIX, because a directory would be lost with its host",
         ));
@@ -208,11 +204,7 @@ fn validate(BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate)
     for key in encrypt_to {
         key.parse::<Recipient>().map_err(|error| Error::invalid(error.to_string()))?;
     }
-    if !variables.iter().all(|(name, value)| BUCKET_VARIABLES.contains(&&**name) && is_text(value))
-    {
-        let names = BUCKET_VARIABLES.join(", ");
-        return Err(Error::field("variables", format!("can only be {names}, each one line")));
-    }
+    check_variables(variables)?;
     if variables.get("AWS_SESSION_TOKEN").is_some_and(|token| !token.is_empty()) {
         return Err(Error::invalid(
             "a schedule cannot use temporary credentials, because they expire: use a permanent access key, and unset \
@@ -220,6 +212,25 @@ fn validate(BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate)
         ));
     }
     Ok(())
+}
+
+pub(super) fn is_line(text: &str) -> bool {
+    text.len() <= MAX_TEXT && !text.contains(char::is_control)
+}
+
+pub(super) fn is_bucket(location: &str) -> bool {
+    let place = location.strip_prefix(BUCKET_SCHEME).filter(|place| is_line(place));
+    let bucket = place.and_then(|place| place.split('/').next()).unwrap_or_default();
+    let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    !bucket.is_empty() && bucket.bytes().all(is_name)
+}
+
+pub(super) fn check_variables(variables: &BTreeMap<String, String>) -> Result<()> {
+    if variables.iter().all(|(name, value)| BUCKET_VARIABLES.contains(&&**name) && is_line(value)) {
+        return Ok(());
+    }
+    let names = BUCKET_VARIABLES.join(", ");
+    Err(Error::field("variables", format!("can only be {names}, each one line")))
 }
 
 /// The bucket as the jobs of the schedule see it. They have the controller's other variables too, such as those of a proxy.

@@ -1,6 +1,6 @@
 //! The Backups page: the schedule of cluster backups, their history, and the continuous backup of PostgreSQL.
 
-pub(crate) mod continuous;
+mod continuous;
 mod download;
 mod history;
 mod schedule;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::Router;
-use controller_api::{BackupSchedule, Client, Run, Timestamp};
+use controller_api::{AnyOperation, BackupSchedule, Client, Run, Timestamp};
 use kit_backup::age::Identity;
 use kit_http::routing::get;
 
@@ -19,7 +19,7 @@ use crate::Routes;
 use crate::action::Fields;
 use crate::error::{Error, Result};
 use crate::page::{Page, View, render};
-use crate::pages::schedules;
+use crate::pages::{operations, schedules};
 use crate::ui::{self, Badge, Tone};
 
 const PATH: &str = "/cluster/backups";
@@ -45,6 +45,7 @@ struct BackupsPage {
     schedule: Option<BackupSchedule>,
     history: Vec<Entry>,
     continuous: Continuous,
+    setup: Option<AnyOperation>,
 }
 
 fn schedule_badge(schedule: &BackupSchedule) -> Badge {
@@ -102,5 +103,6 @@ async fn show(page: Page) -> View {
     let schedule = schedule::find(&page.api).await?;
     let (history, continuous) =
         tokio::join!(history::read(&page.api, schedule.as_ref()), Continuous::read(&page.api));
-    render(&BackupsPage { page, schedule, history: history?, continuous })
+    let setup = continuous::setup(&page.api).await;
+    render(&BackupsPage { page, schedule, history: history?, continuous, setup })
 }

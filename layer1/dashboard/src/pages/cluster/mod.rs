@@ -1,6 +1,6 @@
 //! The state of the whole cluster, for its admins.
 
-pub(crate) mod backup;
+mod backup;
 mod findings;
 mod hosts;
 pub(super) mod summary;

@@ -7,7 +7,6 @@ mod apps_examples;
 mod apps_settings;
 mod apps_source;
 mod clients;
-mod cluster_backup_continuous;
 mod config;
 mod logs_level;
 mod logs_names;

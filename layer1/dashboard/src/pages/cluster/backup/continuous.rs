@@ -3,17 +3,20 @@
 use std::collections::BTreeMap;
 
 use axum::Router;
-use controller_api::{AppStatus, CONTINUOUS_BACKUP_APP as APP, Client, DatabaseBackups, EnvChange};
+use controller_api::{
+    AnyOperation, AppStatus, BackupSetupRequest, CONTINUOUS_BACKUP_APP as APP,
+    CONTINUOUS_BACKUP_PROCESS as PROCESS, Client, DatabaseBackups, OperationStatus, ScaleRequest,
+};
 use kit_http::routing::post;
 
 use crate::Routes;
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::pages::data::{backups, restorable};
+use crate::pages::operations;
 use crate::ui::{self, Badge, Tone, Unit};
 use crate::visitor::Api;
 
-const PROCESS: &str = "backup";
 /// The databases that the page links to.
 const MAX_DATABASES: usize = 100;
 
@@ -88,67 +91,44 @@ async fn databases(api: &Client) -> Result<Vec<(String, String)>> {
     Ok(databases)
 }
 
-/// It does not change running backups, so wrong settings stop nothing. The page then shows the service's problem.
+/// The latest setup, unless it is complete.
+pub(super) async fn setup(api: &Client) -> Option<AnyOperation> {
+    let mut operations = api.any_operations(None).await.ok()?.into_iter();
+    operations
+        .find(|it| it.kind == "backup-setup")
+        .filter(|it| it.status != OperationStatus::Complete)
+}
+
+/// The stored keys stay, because earlier files need them.
 async fn turn_on(Api(api): Api, fields: Fields) -> Result<Done> {
     let location = super::bucket_location(&fields)?.to_owned();
     super::require_credentials(&fields)?;
     let days: std::num::NonZeroU16 = fields.parse("days", "a number from 1 to 65535")?;
-    let key = fields.optional("identity");
-    if key.is_some_and(|key| !key.split(' ').all(|key| key.starts_with("AGE-SECRET-KEY-1"))) {
+    let entered = fields.optional("identity").unwrap_or_default().split_whitespace();
+    if !entered.clone().all(|key| key.starts_with("AGE-SECRET-KEY-1")) {
         return Err(Error::field("identity", "Enter the line that begins with AGE-SECRET-KEY-1."));
     }
-    if api.app_status(APP).await?.jobs.desired > 0 {
-        return Err(Error::invalid("Continuous backup is already on."));
-    }
-    let mut set = super::bucket_variables(&fields);
-    set.insert("BACKUP_TO".to_owned(), location);
-    set.insert("BACKUP_KEEP_DAYS".to_owned(), days.to_string());
-    let current = api.app_release(APP).await?.env;
-    let stored = current.get("BACKUP_KEYS").map_or("", String::as_str);
-    if !keeps_keys(stored, key) {
-        let text = "Earlier backups need the stored key. Leave this empty to keep it, or enter it after the new one.";
-        return Err(Error::field("identity", text));
-    }
     let generated = fields.has("generate_key").then(super::generate_key).transpose()?;
-    // The first key encrypts, and the others decrypt earlier files.
-    let keys = match &generated {
-        Some((new, _)) => Some(format!("{new} {}", key.unwrap_or(stored)).trim_end().to_owned()),
-        None => key.map(str::to_owned),
+    let generated = generated.map(|(private, _)| private);
+    let request = BackupSetupRequest {
+        location,
+        variables: super::bucket_variables(&fields),
+        keep_days: Some(days.get()),
+        keys: generated.iter().cloned().chain(entered.map(str::to_owned)).collect(),
+        replace_keys: false,
     };
-    set.extend(keys.map(|keys| ("BACKUP_KEYS".to_owned(), keys)));
-    let unset = current
-        .into_keys()
-        .filter(|name| name.starts_with("AWS_") && !set.contains_key(name))
-        .collect();
-    api.change_env(APP, &EnvChange { set, unset, ..EnvChange::default() }).await?;
-    let started = scale(&api, 1).await;
+    let operation = api.start_backup_setup(&request).await?;
+    let Some(private) = generated else {
+        return Ok(Done::default().go_to(operations::path(&operation.id)));
+    };
     let notice = "Continuous backup is starting. This page shows whether the bucket works.";
-    let Some((private, _)) = generated else { return started.map(|()| Done::notice(notice)) };
-    // The key is stored and a second attempt uses it, so it is shown even after a failure.
-    let notice = match started {
-        Ok(()) => notice.to_owned(),
-        Err(error) => format!(
-            "The settings are saved, but the backup did not start. {} Turn it on again.",
-            error.message()
-        ),
-    };
     let advice = "Keep this private key outside the cluster: nothing can be restored without it.";
     Ok(Done::secret(format!("{notice} {advice}"), private))
 }
 
-pub fn keeps_keys(stored: &str, entered: Option<&str>) -> bool {
-    entered.is_none_or(|entered| stored.split_whitespace().all(|key| entered.contains(key)))
-}
-
 async fn turn_off(Api(api): Api) -> Result<Done> {
-    scale(&api, 0).await?;
-    Ok(Done::notice("Continuous backup is off. The stored files stay."))
-}
-
-async fn scale(api: &Client, count: u32) -> Result<()> {
     let release = api.app_release(APP).await?.id.ok_or(Error::NotFound)?;
-    let request =
-        controller_api::ScaleRequest::pending(Some([(PROCESS.to_owned(), count)].into()), None);
+    let request = ScaleRequest::pending(Some([(PROCESS.to_owned(), 0)].into()), None);
     api.put_scale(APP, &release, &request).await?;
-    Ok(())
+    Ok(Done::notice("Continuous backup is off. The stored files stay."))
 }
