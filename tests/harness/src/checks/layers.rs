@@ -76,6 +76,8 @@ pub(super) fn violations(tree: &Tree) -> Vec<String> {
         };
         found.push(format!("{SOURCE}lib.rs: {problem} LAYERS in {}", file!()));
     }
+    // A group of imports has several paths into one layer.
+    found.dedup();
     found.extend(cycles(&uses));
     found
 }
