@@ -29,6 +29,7 @@ mod job;
 mod limits;
 mod logs;
 mod lossless;
+mod operation;
 mod program;
 mod progress;
 mod prompt;

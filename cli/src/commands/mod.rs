@@ -44,6 +44,7 @@ mod metrics;
 mod mongodb;
 mod mysql;
 mod open;
+mod operation;
 mod pg;
 mod port;
 mod preview;
@@ -200,6 +201,7 @@ commands! {
         Provider provider "provider" "manage database providers";
         Volume volume "volume" "manage persistent volumes";
         Backup backup "backup" "restore an app or project from a scheduled backup";
+        Operation operation "operation" "list, follow and cancel operations";
     }
     "Accounts" {
         Login login "login" "log in to a cluster, or accept an invitation";

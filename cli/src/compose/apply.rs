@@ -1,17 +1,15 @@
 //! Plans a change to a project, has it confirmed, and follows its operation.
 
-use std::io::Write;
-
-use compose_client::{Output, Project, render_plan, render_refusals, render_urls};
+use compose_client::{Project, render_plan, render_refusals, render_urls};
 use controller_api::{
     ComposeAction, ComposeChangeKind, ComposeOperation, ComposePlan, ComposeRequest,
     ComposeSelection, ComposeStep,
 };
-use kit_terminal::printable;
 
 use super::{failed, found};
 use crate::connection::Controller;
-use crate::context::{Context, write_all};
+use crate::context::Context;
+use crate::deploy::progress::Screen;
 use crate::error::{Error, Result};
 use crate::render::time;
 
@@ -107,13 +105,12 @@ impl Change {
         if !plan.has_changes() {
             return Ok((plan, Vec::new()));
         }
-        let progress = &mut Progress(context.streams.err);
         if let Some(project) = &self.contexts {
-            project.upload(&controller, &plan, progress).await?;
+            project.upload(&controller, &plan, &mut &Screen::new(context)).await?;
         }
         let request = ComposeRequest { digest: Some(plan.digest.clone()), ..self.request.clone() };
         let operation = controller.start_compose(&self.name, &request).await.map_err(failed)?;
-        let operation = compose_client::follow(&controller, operation, progress).await?;
+        let operation = crate::operation::follow(&controller, operation, None, context).await?;
         operation.error.map_or(Ok((plan, operation.steps)), |error| Err(Error::msg(error)))
     }
 
@@ -148,7 +145,7 @@ impl Change {
             run.confirm("Apply these changes?", context)?;
         }
         if let Some(project) = &self.contexts {
-            project.upload(&controller, &plan, &mut Progress(context.streams.err)).await?;
+            project.upload(&controller, &plan, &mut &Screen::new(context)).await?;
         }
         self.request.digest = Some(plan.digest);
         let operation =
@@ -158,11 +155,7 @@ impl Change {
             context.stderr(format!("To follow it, run `flynn compose -p {name} wait`."))?;
             return context.stdout(id);
         }
-        if context.is_terminal() {
-            context.stderr(format!(
-                "This continues if you interrupt it; to stop it, run `flynn compose -p {name} cancel`."
-            ))?;
-        }
+        crate::operation::announce(context)?;
         follow(&controller, operation, context).await?;
         match self.request.action {
             ComposeAction::Down if self.deletion == Deletion::All => {
@@ -236,11 +229,7 @@ pub(crate) async fn follow(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let command = format!("flynn compose -p {}", operation.project);
-    let followed =
-        compose_client::follow(controller, operation, &mut Progress(context.streams.err)).await;
-    let operation = followed.map_err(|error| {
-        Error::from(error).hint(format!("the operation continues: follow it with `{command} wait`"))
-    })?;
+    let operation = crate::operation::follow(controller, operation, None, context).await?;
     if let Some(error) = operation.error {
         return Err(Error::msg(error).hint(format!(
             "finished steps remain: see `{command} ps` and `{command} logs`, then repeat the command or roll back"
@@ -254,14 +243,4 @@ pub(crate) async fn follow(
     }
     let project = controller.compose_project(&operation.project).await.map_err(failed)?;
     render_urls(&project).iter().try_for_each(|line| context.stdout(line))
-}
-
-/// Writes progress to stderr.
-struct Progress<'a>(&'a mut dyn Write);
-
-impl Output for Progress<'_> {
-    async fn line(&mut self, text: &str) {
-        // A closed stderr is no reason to stop following, since the exit status still matters.
-        let _ = write_all(self.0, printable(text) + "\n");
-    }
 }

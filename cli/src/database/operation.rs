@@ -1,13 +1,11 @@
-//! Starts, follows and lists operations. The controller runs them, so they continue when this process exits.
+//! Starts, follows and lists the operations on an app's resources.
 
 use controller_api::{Operation, OperationKind, OperationRequest, OperationStatus};
 use kit_http::ErrorCode;
 use kit_ids::OperationId;
 
-use crate::attached::unless_interrupted;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::deploy::progress::Screen;
 use crate::deploy::{failed, kept};
 use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
@@ -33,10 +31,8 @@ pub(crate) async fn run(
         request.kind,
         OperationKind::Rotate | OperationKind::Fork | OperationKind::Recover | OperationKind::Move
     );
-    if is_long && context.is_terminal() {
-        context.stderr(
-            "This continues if you interrupt it; `flynn resource operations` shows its result.",
-        )?;
+    if is_long {
+        crate::operation::announce(context)?;
     }
     follow(&controller, &app, started, context).await
 }
@@ -60,24 +56,7 @@ pub(crate) async fn follow(
     operation: Operation,
     context: &mut Context<'_>,
 ) -> Result<Operation> {
-    let hint = format!("to follow it, run `flynn -a {app} resource operations {}`", operation.id);
-    let operation = {
-        let screen = Screen::new(context);
-        let work = async {
-            let mut printed = Ok(());
-            let followed = controller.follow_operation(operation, |message| {
-                if printed.is_ok() {
-                    printed = screen.stderr(&message.text);
-                }
-            });
-            let operation = followed.await.map_err(|error| {
-                Error::from(error).hint(format!("the operation continues; {hint}"))
-            })?;
-            printed.map(|()| operation)
-        };
-        let message = format!("the operation continues\nhint: {hint}");
-        unless_interrupted(&message, screen.show_during(controller, app, work)).await?
-    };
+    let operation = crate::operation::follow(controller, operation, Some(app), context).await?;
     if operation.status == OperationStatus::Failed && operation.release.is_some() {
         failed::show(controller, app, (operation.release.as_ref(), ""), context).await?;
     }

@@ -1,8 +1,10 @@
 //! The commands that start an operation of the controller and follow it.
 
 use controller_api::{OperationKind, OperationRequest};
-use fixture::{Call, TestCluster};
+use fixture::{Call, TestCluster, eventually};
+use kit_http::ApiError;
 
+use crate::controller::Controller;
 use crate::invocation::TestUser;
 
 async fn resource_of(cluster: &TestCluster, app: &str) -> String {
@@ -82,6 +84,98 @@ async fn an_operation_without_its_client_is_listed_and_followed() {
     drop(pause);
     let output = user.flynn(&format!("-a shop resource operations {}", started.id)).await;
     assert!(output.status == 0 && output.err.contains("shop has the new password"), "{output:?}");
+}
+
+#[tokio::test]
+async fn a_cancellation_succeeds_only_if_it_has_ended_the_operation() {
+    let cluster = TestCluster::start().await;
+    let user = TestUser::of(&cluster);
+    let postgres = cluster.provider("postgres");
+    let api = cluster.api();
+    cluster.app("shop").await;
+    cluster.app("blog").await;
+
+    let pause = postgres.pause_before(Call::Create);
+    let add = OperationRequest::new(OperationKind::Add, "postgres");
+    let id = api.start_operation("shop", &add).await.unwrap().id;
+    pause.reached().await;
+    let listed = user.flynn("-a shop operation").await.rows();
+    assert!(
+        listed[1].starts_with(&format!("{id} shop add postgres running provision ")),
+        "{listed:?}"
+    );
+    assert_eq!(user.flynn("-a blog operation list --json").await.out, "[]\n");
+    let words = format!("operation cancel {id}");
+    let release = async {
+        let is_requested = async || api.any_operation(&id).await.unwrap().canceled_by.is_some();
+        eventually("the cancellation is recorded", is_requested).await;
+        drop(pause);
+    };
+    let (canceled, ()) = tokio::join!(user.flynn(&words), release);
+    assert!(
+        canceled.status == 0 && canceled.err.ends_with("Canceled add postgres on shop.\n"),
+        "{canceled:?}"
+    );
+    assert_eq!(api.app_resources("shop").await.unwrap(), []);
+    assert!(user.flynn("operation").await.rows()[1].contains(" canceled - "));
+    let followed = user.flynn(&format!("operation {id}")).await;
+    assert!(
+        followed.status == 1 && followed.err.ends_with("error: canceled by cluster key\n"),
+        "{followed:?}"
+    );
+    TestUser::check(
+        &user.flynn(&words).await,
+        1,
+        &["2| error: the operation has already finished"],
+    );
+
+    // A rotation cannot be canceled once its provider has the request.
+    assert_eq!(user.flynn("-a shop resource add postgres").await.status, 0);
+    let resource = resource_of(&cluster, "shop").await.parse().unwrap();
+    let rotate = OperationRequest::for_resource(OperationKind::Rotate, "postgres", &resource);
+    for (refusal, error) in [
+        (None, "error: it was too late to cancel the operation, and it is complete\n"),
+        (Some("it is busy"), "error: the operation was not canceled, but has failed: it is busy\n"),
+    ] {
+        let pause = postgres.pause_before(Call::Rotate);
+        refusal
+            .into_iter()
+            .for_each(|text| postgres.fail_next(Call::Rotate, ApiError::conflict(text)));
+        let id = api.start_operation("shop", &rotate).await.unwrap().id;
+        pause.reached().await;
+        let release = async {
+            let is_requested = async || api.any_operation(&id).await.unwrap().canceled_by.is_some();
+            eventually("the cancellation is recorded", is_requested).await;
+            drop(pause);
+        };
+        let words = format!("operation cancel {id}");
+        let (output, ()) = tokio::join!(user.flynn(&words), release);
+        assert!(output.status == 1 && output.err.ends_with(error), "{output:?}");
+        assert!(postgres.connect(&cluster.env("shop").await["DATABASE_URL"]).is_some());
+    }
+
+    let unknown = "0e000000-0000-4000-8000-000000000000";
+    let missing = user.flynn(&format!("operation {unknown}")).await;
+    TestUser::check(&missing, 1, &["2| error: operation \"0e000000-…\" not found"]);
+    let missing = user.flynn("-a shp operation").await;
+    assert!(missing.status == 1 && missing.err.contains("app \"shp\" not found"), "{missing:?}");
+}
+
+#[tokio::test]
+async fn an_older_controller_gets_a_clear_error() {
+    let controller = Controller::start().await;
+    let user = TestUser::with(&controller);
+    let id = "0e000000-0000-4000-8000-000000000000";
+    for words in
+        ["operation".to_owned(), format!("operation {id}"), format!("operation cancel {id}")]
+    {
+        let lines = [
+            "2| error: this cluster's version does not support `flynn operation`",
+            "2| hint: update the cluster with `flynn-host update`",
+            "2| hint: until then, use `flynn resource operations`, …",
+        ];
+        TestUser::check(&user.flynn(&words).await, 1, &lines);
+    }
 }
 
 #[tokio::test]

@@ -7,5 +7,6 @@ pub(crate) mod compose;
 pub(crate) mod deploy_hooks;
 pub(crate) mod forges;
 pub(crate) mod oidc;
+pub(crate) mod operations;
 pub(crate) mod previews;
 pub(crate) mod schedules;

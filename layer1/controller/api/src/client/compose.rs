@@ -1,13 +1,10 @@
 //! Requests about compose projects and templates.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use kit_http::{ClientError, Request};
 use kit_ids::OperationId;
-use tokio::time::Instant;
 
-use super::operations::{MAX_OUTAGE, is_outage};
 use super::path::with_query;
 use super::{Client, path};
 use crate::{
@@ -16,8 +13,6 @@ use crate::{
 };
 
 type Result<T> = std::result::Result<T, ClientError>;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 impl Client {
     /// Changes nothing. A plan with refusals is not an error.
@@ -65,18 +60,7 @@ impl Client {
         &self,
         known: &ComposeOperation,
     ) -> Result<ComposeOperation> {
-        let mut responded = Instant::now();
-        loop {
-            match self.compose_operation(&known.project, &known.id).await {
-                Ok(current) if current != *known || current.finished_at.is_some() => {
-                    return Ok(current);
-                }
-                Ok(_) => responded = Instant::now(),
-                Err(error) if is_outage(&error) && responded.elapsed() < MAX_OUTAGE => {}
-                Err(error) => return Err(error),
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        self.await_progress(known).await
     }
 
     /// Requests that an operation starts no further step, and does not wait for that.

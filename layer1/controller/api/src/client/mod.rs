@@ -23,6 +23,7 @@ mod drains;
 mod encryption;
 mod exec;
 mod failures;
+mod follow;
 mod forges;
 mod groups;
 mod hold;
@@ -55,6 +56,7 @@ use kit_http::{ClientError, Ignored, Request, StatusBody};
 pub use authorize::Denial;
 pub use builds::BuildOutputStream;
 pub use deployments::DeployRefusal;
+pub use follow::Followed;
 pub use lists::JsonScanner;
 pub use streams::{EventStream, EventsFrom, FormationStream};
 

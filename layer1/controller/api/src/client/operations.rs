@@ -1,19 +1,11 @@
-//! Requests that start and follow operations.
+//! Requests that start, list and cancel operations.
 
-use std::time::Duration;
-
-use kit_http::ClientError;
+use kit_http::{ClientError, Request};
 use kit_ids::OperationId;
-use tokio::time::Instant;
 
+use super::path::with_query;
 use super::{Client, path};
-use crate::{Operation, OperationMessage, OperationRequest, OperationStatus};
-
-/// The pause between two polls grows from the first of these to the second.
-pub(super) const MIN_PAUSE: Duration = Duration::from_millis(25);
-pub(super) const MAX_PAUSE: Duration = Duration::from_millis(500);
-/// How long the controller may be unavailable, as during its restart or a failover of its database.
-pub(super) const MAX_OUTAGE: Duration = Duration::from_secs(300);
+use crate::{AnyOperation, Operation, OperationRequest};
 
 impl Client {
     /// Starts an operation. If the same one is running, it returns that.
@@ -34,37 +26,22 @@ impl Client {
         self.http.get_json(&path(&["apps", app, "operations", id.as_str()])).await
     }
 
-    /// Passes each message of an operation to `show`, and returns the operation when it has completed or failed.
-    pub async fn follow_operation(
+    /// The running operations of all kinds and the latest others, the newest first. `app` selects those of one app.
+    pub async fn any_operations(
         &self,
-        mut operation: Operation,
-        mut show: impl FnMut(&OperationMessage),
-    ) -> Result<Operation, ClientError> {
-        let (mut shown, mut pause, mut responded) = (0, MIN_PAUSE, Instant::now());
-        loop {
-            operation.messages.iter().skip(shown).for_each(&mut show);
-            shown = shown.max(operation.messages.len());
-            if operation.status != OperationStatus::Running {
-                return Ok(operation);
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 5 / 4).min(MAX_PAUSE);
-            match self.operation(operation.app.as_str(), &operation.id).await {
-                Ok(current) => (operation, responded) = (current, Instant::now()),
-                Err(error) if is_outage(&error) && responded.elapsed() < MAX_OUTAGE => {}
-                Err(error) => return Err(error),
-            }
-        }
+        app: Option<&str>,
+    ) -> Result<Vec<AnyOperation>, ClientError> {
+        let query = Vec::from_iter(app.map(|app| ("app", app.to_owned())));
+        self.http.get_json(&with_query("/operations", &query)).await
     }
-}
 
-/// A router that has no controller responds with 502 or 503.
-pub(super) fn is_outage(error: &ClientError) -> bool {
-    if let ClientError::Api { status, .. } | ClientError::Status { status, .. } = error {
-        return status.is_server_error() || status.as_u16() == 429;
+    pub async fn any_operation(&self, id: &OperationId) -> Result<AnyOperation, ClientError> {
+        self.http.get_json(&path(&["operations", id.as_str()])).await
     }
-    matches!(
-        error,
-        ClientError::Connect { .. } | ClientError::Transport { .. } | ClientError::Timeout { .. }
-    )
+
+    /// Requests the cancellation of an operation, and does not wait for it. It may come too late.
+    pub async fn cancel_operation(&self, id: &OperationId) -> Result<AnyOperation, ClientError> {
+        let path = path(&["operations", id.as_str(), "cancel"]);
+        self.http.call(Request::new(http::Method::POST, &path)).await
+    }
 }

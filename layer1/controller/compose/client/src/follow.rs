@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::{Client, ComposeOperation, ComposeStep, Denial, OperationStatus};
+use controller_api::{Client, ComposeStep, Denial, Followed, OperationStatus};
 
 use crate::render::printable;
 use crate::{Error, Output};
@@ -11,29 +11,33 @@ use crate::{Error, Output};
 const MAX_ATTEMPTS: u32 = 30;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns the finished operation, whether it is complete or has failed.
-pub async fn follow(
+/// Takes an operation of any kind, and returns it when it has finished, whether it is complete or has failed.
+pub async fn follow<T: Followed>(
     client: &Client,
-    mut operation: ComposeOperation,
+    mut operation: T,
     output: &mut impl Output,
-) -> Result<ComposeOperation, Error> {
+) -> Result<T, Error> {
     let mut shown = 0;
     loop {
-        for step in operation.steps.iter().skip(shown) {
+        for step in operation.steps().iter().skip(shown) {
             show(client, step, output).await;
+            shown += 1;
         }
-        shown = operation.steps.len();
-        if operation.status != OperationStatus::Running {
+        if operation.status() != OperationStatus::Running {
             return Ok(operation);
         }
-        operation = client.await_compose_progress(&operation).await?;
+        operation = client.await_progress(&operation).await?;
     }
 }
 
 async fn show(client: &Client, step: &ComposeStep, output: &mut impl Output) {
-    let warning = if step.is_warning { "warning: " } else { "" };
-    let separator = if step.service.is_empty() { "" } else { ": " };
-    print(&format!("{warning}{}{separator}", step.service), &step.text, output).await;
+    // Only the steps of services lack a label in their text.
+    let label = match step.service.as_str() {
+        "" => String::new(),
+        service if step.is_warning => format!("warning: {service}: "),
+        service => format!("{service}: "),
+    };
+    print(&label, &step.text, output).await;
     let Some(app) = &step.app else { return };
     let prefix = format!("{} | ", step.service);
     let is_complete = match (&step.build, &step.run) {

@@ -16,7 +16,7 @@ use kit_auth::Credentials;
 use kit_http::ApiError;
 use sha2::{Digest as _, Sha256};
 
-pub(crate) use self::caller::{Caller, Identity, Visible};
+pub(crate) use self::caller::{Caller, Identity, Visible, refused};
 pub(crate) use self::guard::{Guarded, Rule, guard};
 pub(crate) use self::lookups::Lookups;
 pub(crate) use self::revocation::AccessChanges;

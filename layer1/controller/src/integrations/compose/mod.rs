@@ -1,4 +1,4 @@
-//! Compose projects (docs/adr/0046-compose.md): the endpoints that plan, start and cancel their operations.
+//! Compose projects (docs/adr/0046-compose.md): the endpoints that plan and start their operations.
 //!
 //! `source` turns a request's files into a target, and `rehearsal` tries it against the cluster. The worker carries it
 //! out (`worker::compose`). Both change things through `members`, `release`, `routes` and `deletion`.
@@ -155,54 +155,12 @@ async fn enqueue(
         principal: Principal::new(caller),
         report,
         progress: Progress { stage, ..Progress::default() },
-        canceled_by: None,
     };
     operations::insert(change, &group.team, &new, order).await?;
     queue::add_operation(change, &Task::Compose { id: new.report.id.clone() }).await?;
     audit::note("operation", &new.report.id);
+    audit::add_team(&group.team);
     Ok(new.report)
-}
-
-/// `GET /compose/P/operations/:id`
-pub(crate) async fn get_operation(
-    controller: Controller,
-    caller: Caller,
-    Path((name, id)): Path<(String, String)>,
-) -> Result<Json<ComposeOperation>> {
-    find_operation(&controller.client().await?, &caller, &name, &id).await.map(Json)
-}
-
-/// `DELETE /compose/P/operations/:id`
-pub(crate) async fn cancel(
-    controller: Controller,
-    caller: Caller,
-    Path((name, id)): Path<(String, String)>,
-) -> Result<Json<ComposeOperation>> {
-    let mut client = controller.client().await?;
-    let change = Change::begin(&mut client).await?;
-    Project::require(change.tx(), &caller, &name, Role::Deployer).await?;
-    let operation = find_operation(change.tx(), &caller, &name, &id).await?;
-    if !operations::cancel(&change, &operation.id, &caller.name()).await? {
-        return Err(ApiError::conflict("the operation has already finished").into());
-    }
-    audit::note("project", &operation.project);
-    audit::note("operation", &operation.id);
-    change.commit().await?;
-    Ok(Json(operation))
-}
-
-async fn find_operation(
-    db: &impl GenericClient,
-    caller: &Caller,
-    name: &str,
-    id: &str,
-) -> Result<ComposeOperation> {
-    let id = id.parse().map_err(|_| Error::NotFound)?;
-    let (operation, team, group) = operations::find(db, &id).await?;
-    let is_visible = operation.project == name
-        && (caller.rights.role_on_team(&team).is_some()
-            || Project::find(db, caller, name).await?.is_some_and(|it| Some(it.group.id) == group));
-    if is_visible { Ok(operation) } else { Err(Error::NotFound) }
 }
 
 async fn make_plan(

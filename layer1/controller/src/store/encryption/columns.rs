@@ -81,7 +81,10 @@ pub(crate) const PROVISION_CONFIG: Column =
     Column::new("resource_orders", "config", Json(AllBut(&["restore"])));
 pub(crate) const OPERATION_PROGRESS: Column =
     Column::new("operations", "progress", Json(AllBut(&["stage"])));
-pub(crate) const RESTORE_PROGRESS: Column = Column::new("restores", "progress", WHOLE);
+pub(crate) const RESTORE_PROGRESS: Column =
+    Column::new("restores", "progress", Json(AllBut(&["stage"])));
+pub(crate) const BACKUP_SETUP_PROGRESS: Column =
+    Column::new("backup_setups", "progress", Json(AllBut(&["stage"])));
 pub(crate) const JOB_ARGS: Column = Column::new("jobs", "args", WHOLE);
 pub(crate) const JOB_EVENT: Column =
     Column::new("events", "data", Json(Only(&["args"]))).only_in(With("object_type", &["job"]));
@@ -142,6 +145,7 @@ pub const ALL: &[Column] = &[
     PROVISION_CONFIG,
     OPERATION_PROGRESS,
     RESTORE_PROGRESS,
+    BACKUP_SETUP_PROGRESS,
     JOB_ARGS,
     JOB_EVENT,
     EVENT_DATA,

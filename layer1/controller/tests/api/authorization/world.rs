@@ -73,7 +73,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("server", format!("postgres-{}", uuid())),
         ("event", "987654321".to_owned()),
     ]);
-    let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source operation token invitation channel drain";
+    let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source operation composing token invitation channel drain";
     objects.extend(with_ids.split(' ').map(|name| (name, uuid())));
     objects
 }
@@ -247,11 +247,13 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
             INSERT INTO deleted_projects (id, name, team, contents, artifacts, kept_until)
                 VALUES ('$operation', '$group', '$team', '{}', '{}', now() + interval '1 day');
             INSERT INTO compose_operations (id, group_id, team, principal, request, progress, report)
-                SELECT '$operation', id, team, '{}',
+                SELECT '$composing', id, team, '{}',
                     '{"action": "down", "target": {}, "delete": [], "pull": false, "origin": ""}', '{}',
-                    '{"id": "$operation", "project": "$group", "action": "down", "status": "running", "steps": [],
+                    '{"id": "$composing", "project": "$group", "action": "down", "status": "running", "steps": [],
                         "author": "cluster key", "created_at": "2020-01-01T00:00:00Z"}'
-                FROM groups WHERE name = '$group'"#;
+                FROM groups WHERE name = '$group';
+            INSERT INTO worker_jobs (task, run_at, due_at)
+                VALUES ('{"kind": "compose", "id": "$composing"}', 'infinity', now())"#;
         server.sql(&fill_with(project, objects)).await;
     }
     let layer = json!({
