@@ -44,6 +44,7 @@ pub const GLOBAL: Table = &[
     ("", &[
         ("Apps", "apps", &[("/", "", Viewer, "guide/dashboard")]),
         ("Projects", "box", &[("/projects", "", Viewer, "guide/compose")]),
+        ("Operations", "clock", &[("/operations", "", Viewer, "reference/databases")]),
         ("Restores", "backup", &[("/restores", "", Admin, "guide/restore")]),
         ("Teams", "users", &[("/teams", "", Viewer, "guide/teams")]),
     ]),

@@ -13,6 +13,7 @@ mod login;
 pub(crate) mod logs;
 pub(crate) mod manual;
 mod metrics;
+mod operations;
 mod projects;
 mod receivers;
 mod restores;
@@ -41,6 +42,7 @@ pub(crate) fn routes() -> Routes {
         logs::routes(),
         manual::routes(),
         metrics::routes(),
+        operations::routes(),
         projects::routes(),
         receivers::routes(),
         restores::routes(),

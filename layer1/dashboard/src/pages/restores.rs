@@ -5,8 +5,7 @@ use askama::Template;
 use axum::Router;
 use axum::extract::{Path, Query};
 use controller_api::{
-    ClientError, DeletedSource, Denial, OperationStatus, Restore, RestoreKind, RestoreRequest,
-    RestoreSetting, StoredBackup,
+    ClientError, DeletedSource, Denial, RestoreKind, RestoreRequest, RestoreSetting, StoredBackup,
 };
 use kit_http::routing::{get, post};
 use serde::Deserialize;
@@ -15,14 +14,14 @@ use crate::Routes;
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::{Page, View, render};
-use crate::ui::{self, Badge, Command, Tone};
+use crate::ui::{self, Command};
 use crate::visitor::Api;
 
 pub(super) fn routes() -> Routes {
     Router::new()
         .route("/restores", get(list))
         .route("/restores/new", get(show_form).merge(post(start)))
-        .route("/restores/{id}", get(show))
+        .route("/restores/{id}/undo", post(undo))
 }
 
 fn require_team_admin(page: &Page) -> Result<()> {
@@ -47,27 +46,10 @@ fn form_link(kind: &RestoreKind, name: &str) -> String {
     format!("/restores/new?kind={kind}&name={}", ui::segment(name))
 }
 
-fn badge(restore: &Restore) -> Badge {
-    match restore.status {
-        OperationStatus::Running => Tone::Busy.badge("Running"),
-        OperationStatus::Complete => Tone::Success.badge("Complete"),
-        OperationStatus::Failed => Tone::Danger.badge("Failed"),
-    }
-}
-
-/// What a restore does, such as `postgres of shop as shop-restored`.
-fn summary(restore: &Restore) -> String {
-    let Restore { source, target, only, .. } = restore;
-    let data = if only.is_empty() { String::new() } else { format!("{} of ", only.join(", ")) };
-    let copy = if source == target { String::new() } else { format!(" as {target}") };
-    ui::plain(format_args!("{data}{source}{copy}"))
-}
-
 #[derive(Template)]
 #[template(path = "restores/list.html")]
 struct ListPage {
     page: Page,
-    restores: Vec<Restore>,
     deleted: Vec<DeletedSource>,
     problem: Option<String>,
 }
@@ -75,7 +57,7 @@ struct ListPage {
 async fn list(page: Page) -> View {
     require_team_admin(&page)?;
     let (deleted, problem) = from_bucket(page.api.deleted_in_backups().await)?;
-    render(&ListPage { restores: page.api.restores().await?, deleted, problem, page })
+    render(&ListPage { deleted, problem, page })
 }
 
 #[derive(Default, Deserialize)]
@@ -174,33 +156,10 @@ async fn start(Api(api): Api, fields: Fields) -> Result<Done> {
         ..RestoreRequest::new(fields.parse("kind", "app or project")?, source)
     };
     let restore = api.start_restore(&request).await?;
-    Ok(Done::notice("The restore has started.").go_to(format!("/restores/{}", restore.id)))
+    Ok(Done::notice("The restore has started.").go_to(super::operations::path(&restore.id)))
 }
 
-#[derive(Template)]
-#[template(path = "restores/restore.html")]
-struct RestorePage {
-    page: Page,
-    restore: Restore,
-}
-
-impl RestorePage {
-    fn is_running(&self) -> bool {
-        self.restore.status == OperationStatus::Running
-    }
-
-    /// The page of the restored app or project, once the restore is complete.
-    fn target_link(&self) -> Option<String> {
-        let section = match self.restore.kind {
-            RestoreKind::App => "apps",
-            RestoreKind::Project => "projects",
-        };
-        let link = format!("/{section}/{}", ui::segment(&self.restore.target));
-        (self.restore.status == OperationStatus::Complete).then_some(link)
-    }
-}
-
-async fn show(page: Page, Path(id): Path<String>) -> View {
-    let restore = page.api.find_restore(&id.parse().map_err(|_| Error::NotFound)?).await?;
-    render(&RestorePage { page, restore })
+async fn undo(Api(api): Api, Path(id): Path<String>) -> Result<Done> {
+    let undo = api.undo_restore(&id.parse().map_err(|_| Error::NotFound)?).await?;
+    Ok(Done::notice("The undo has started.").go_to(super::operations::path(&undo.id)))
 }

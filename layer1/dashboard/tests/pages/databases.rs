@@ -1,7 +1,7 @@
 //! The actions of the Data page that start an operation.
 
 use controller_api::{OperationKind, OperationRequest};
-use fixture::{Call, On};
+use fixture::{Call, On, eventually};
 use kit_http::ApiError;
 
 use crate::browser::Site;
@@ -23,7 +23,8 @@ async fn a_database_is_added_rotated_and_removed() {
     let path = format!("/apps/shop/data/databases/{id}");
     postgres.fail_next(Call::Rotate, ApiError::conflict("a restore is running"));
     let refused = browser.post(&format!("{path}/rotate"), &[]).await;
-    assert!(refused.body.contains("The operation failed: a restore is running"), "{refused:?}");
+    let failed = browser.get(&refused.location).await;
+    assert!(failed.body.contains(r#""cause">a restore is running<"#), "{failed:?}");
     cluster
         .app_with("reports", serde_json::json!({"env": {"DB": first}}), serde_json::json!({}))
         .await;
@@ -119,4 +120,29 @@ async fn an_outdated_server_refuses_a_read_only_login() {
     assert_eq!(api.follow_operation(started, |_| {}).await.unwrap().error, None);
     let refused = browser.post(&format!("/apps/shop/data/databases/{id}/read-only/add"), &[]).await;
     assert!(refused.body.contains("flynn-host update --restart-database"), "{refused:?}");
+}
+
+#[tokio::test]
+async fn a_running_operation_is_listed_and_an_admin_cancels_it() {
+    let site = Site::start().await;
+    site.cluster.app("shop").await;
+    site.cluster.kill_worker().await;
+    let request = OperationRequest::new(OperationKind::Add, "postgres");
+    let id = site.cluster.api().start_operation("shop", &request).await.unwrap().id;
+    let path = format!("/operations/{id}");
+    let cancel = format!("{path}/cancel");
+
+    let deployer = site.login("bob", "deployer", On::App("shop")).await;
+    assert!(deployer.get("/operations").await.attributes("href").contains(&path));
+    let shown = deployer.get(&path).await;
+    assert!(shown.body.contains("add postgres") && !shown.attributes("action").contains(&cancel));
+    assert_eq!(deployer.post(&cancel, &[]).await.status, 403);
+
+    let admin = site.login("ada", "admin", On::App("shop")).await;
+    assert!(admin.get(&path).await.attributes("action").contains(&cancel));
+    assert_eq!(admin.post(&cancel, &[]).await.status, 303);
+    assert!(admin.get(&path).await.body.contains("Canceling"));
+    site.cluster.start_worker().await;
+    let is_canceled = async || admin.get(&path).await.body.contains("canceled by ada@example.com");
+    eventually("the page says who has canceled it", is_canceled).await;
 }

@@ -92,6 +92,7 @@ async fn pages_render_with_three_apps_and_with_a_hundred() {
         "/projects/shop/revisions/2",
         "/projects/shop/rollback/1",
         "/cluster/backups/schedule",
+        "/operations",
         "/restores",
         "/restores/new?kind=app&name=blog",
     ];

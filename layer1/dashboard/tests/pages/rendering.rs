@@ -28,6 +28,7 @@ const FOR_VIEWERS: &[&str] = &[
     "/apps/shop/schedules",
     "/apps/shop/settings",
     "/clients",
+    "/operations",
     "/teams",
     "/teams/default",
 ];

@@ -1,12 +1,15 @@
 //! The actions that change which databases an app uses, and with which credentials. Each is an operation of the
 //! controller, and continues if the visitor leaves.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::extract::Path;
 use chrono::{NaiveDateTime, Utc};
 use controller_api::resource_variables as variables;
 use controller_api::{Operation, OperationKind, OperationRequest, Timestamp};
 use kit_http::routing::post;
+use tokio::time::timeout;
 
 use super::database::Attached;
 use super::{steps, title};
@@ -14,7 +17,10 @@ use crate::Routes;
 use crate::action::{Done, Fields};
 use crate::error::{Error, Result};
 use crate::page::AppPage;
+use crate::pages::operations;
 use crate::ui;
+
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) fn routes() -> Routes {
     Router::new()
@@ -25,13 +31,14 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/data/databases/{id}/remove", post(remove))
 }
 
-/// Starts an operation and waits for it. `done` describes its success.
+/// Starts an operation and waits for it. `done` describes its success, on the page `next` or else the form's. One that
+/// fails or takes long is shown on its own page.
 pub(super) async fn run(
     page: AppPage,
     request: OperationRequest,
+    next: Option<String>,
     done: impl FnOnce(&Operation) -> String + Send + 'static,
 ) -> Result<Done> {
-    let leaves_page = matches!(request.kind, OperationKind::Remove | OperationKind::Recover);
     steps::run(page, |page| async move {
         let started =
             page.api.start_operation(&page.app.name, &request).await.map_err(|error| {
@@ -42,18 +49,16 @@ pub(super) async fn run(
                     false => error.into(),
                 }
             })?;
-        let operation = page.api.follow_operation(started, |_| {}).await?;
+        let progress = Done::default().go_to(operations::path(&started.id));
+        let followed = timeout(WAIT_TIMEOUT, page.api.follow_operation(started, |_| {})).await;
+        let Some(operation) = followed.ok().transpose()?.filter(|it| it.error.is_none()) else {
+            return Ok(progress);
+        };
         let warnings = operation.messages.iter().filter(|message| message.is_warning);
         let warnings = warnings.map(|message| ui::plain(&message.text));
-        if let Some(error) = &operation.error {
-            let error = format!("The operation failed: {}", ui::plain(error));
-            return Err(Error::invalid(
-                Vec::from_iter([error].into_iter().chain(warnings)).join("\n"),
-            ));
-        }
         let done =
             Done::notice(Vec::from_iter([done(&operation)].into_iter().chain(warnings)).join(" "));
-        Ok(if leaves_page { done.go_to(page.link("/data")) } else { done })
+        Ok(next.into_iter().fold(done, Done::go_to))
     })
     .await
 }
@@ -87,8 +92,10 @@ async fn add(
 ) -> Result<Done> {
     let request = OperationRequest::new(OperationKind::Add, &provider);
     let request = OperationRequest { name: name(&fields)?, ..request };
-    run(page, request, |it| format!("{} was added. {}", title(&it.provider), where_url_is(it)))
-        .await
+    run(page, request, None, |it| {
+        format!("{} was added. {}", title(&it.provider), where_url_is(it))
+    })
+    .await
 }
 
 async fn restore_removed(
@@ -97,7 +104,7 @@ async fn restore_removed(
 ) -> Result<Done> {
     let request = OperationRequest::new(OperationKind::Restore, &provider);
     let request = OperationRequest { removed: Some(id), ..request };
-    run(page, request, |it| format!("The database was restored. {}", where_url_is(it))).await
+    run(page, request, None, |it| format!("The database was restored. {}", where_url_is(it))).await
 }
 
 async fn start_using(
@@ -106,7 +113,7 @@ async fn start_using(
     fields: Fields,
 ) -> Result<Done> {
     let request = about(&page, OperationKind::Attach, &id).await?;
-    run(page, OperationRequest { name: name(&fields)?, ..request }, where_url_is).await
+    run(page, OperationRequest { name: name(&fields)?, ..request }, None, where_url_is).await
 }
 
 async fn remove(
@@ -116,7 +123,8 @@ async fn remove(
 ) -> Result<Done> {
     fields.confirm(&page.app.name)?;
     let request = about(&page, OperationKind::Remove, &id).await?;
-    run(page, request, |_| "The database was removed.".to_owned()).await
+    let data = page.link("/data");
+    run(page, request, Some(data), |_| "The database was removed.".to_owned()).await
 }
 
 /// A point-in-time restore into a new database, which takes the place of this one in the app's variables.
@@ -149,5 +157,6 @@ async fn recover(
         ..OperationRequest::new(OperationKind::Recover, &provider)
     };
     let done = "The app now uses the restored copy. The previous database is kept.";
-    run(page, request, |_| done.to_owned()).await
+    let data = page.link("/data");
+    run(page, request, Some(data), |_| done.to_owned()).await
 }

@@ -87,9 +87,10 @@ async fn start(
     };
     let id: kit_ids::ResourceId = id.parse().map_err(|_| Error::NotFound)?;
     let request = OperationRequest::for_resource(kind, &provider, &id);
-    let (request, data) =
-        (OperationRequest { name: name(&fields)?, ..request }, page.link("/data"));
-    let done =
-        run(page, request, move |it| format!("The database was {verb}. {}", where_url_is(it)));
-    Ok(done.await?.go_to(data))
+    let request = OperationRequest { name: name(&fields)?, ..request };
+    let data = page.link("/data");
+    run(page, request, Some(data), move |it| {
+        format!("The database was {verb}. {}", where_url_is(it))
+    })
+    .await
 }

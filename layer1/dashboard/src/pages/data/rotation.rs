@@ -68,5 +68,5 @@ async fn rotate(
     let request = about(&page, OperationKind::Rotate, &id).await?;
     let request = OperationRequest { update_apps, update_teams, ..request };
     let back = page.link(format!("/data/databases/{}", ui::segment(&id)));
-    Ok(run(page, request, |_| "The new password was deployed.".to_owned()).await?.go_to(back))
+    run(page, request, Some(back), |_| "The new password was deployed.".to_owned()).await
 }

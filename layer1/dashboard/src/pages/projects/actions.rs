@@ -1,4 +1,4 @@
-//! The operations that need no files: cancel, stop, roll back, delete and restore.
+//! The operations that need no files: stop, roll back, delete and restore.
 
 use askama::Template;
 use axum::Router;
@@ -15,7 +15,6 @@ use crate::visitor::Api;
 
 pub(super) fn routes() -> Routes {
     Router::new()
-        .route("/projects/{project}/operations/{id}/cancel", post(cancel))
         .route("/projects/{project}/stop", post(stop))
         .route("/projects/{project}/rollback/{revision}", get(show_rollback).merge(post(roll_back)))
         .route("/projects/{project}/delete", get(show_deletion).merge(post(delete)))
@@ -31,11 +30,6 @@ struct ConfirmPage {
     title: String,
     /// `None` for a deletion.
     revision: Option<u32>,
-}
-
-async fn cancel(Api(api): Api, Path((name, id)): Path<(String, String)>) -> Result<Done> {
-    api.cancel_compose(&name, &id.parse().map_err(|_| Error::NotFound)?).await?;
-    Ok(Done::notice("The operation starts no further step."))
 }
 
 async fn stop(Api(api): Api, Path(name): Path<String>) -> Result<Done> {

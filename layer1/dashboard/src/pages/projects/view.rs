@@ -6,8 +6,8 @@ use askama::Template;
 use axum::Router;
 use axum::extract::{Path, Query};
 use controller_api::{
-    AppState, ComposeOperation, ComposeProject, ComposeService, ComposeServiceKind, ComposeStep,
-    DeletedComposeProject, Role,
+    AnyOperation, AppState, ComposeProject, ComposeService, ComposeServiceKind,
+    DeletedComposeProject, OperationStatus, Role,
 };
 use kit_http::routing::get;
 use serde::Deserialize;
@@ -51,6 +51,8 @@ struct Selection {
 struct ProjectPage {
     page: Page,
     project: ComposeProject,
+    /// The latest one, unless it is complete.
+    operation: Option<AnyOperation>,
     /// The built-in template that it was created from.
     template: Option<controller_api::Template>,
     credentials: Option<BTreeMap<String, String>>,
@@ -79,23 +81,6 @@ impl ProjectPage {
         let revision = self.project.revisions.first().filter(|_| self.can_change())?;
         Some(self.link(&format!("/rollback/{}", revision.number)))
     }
-
-    /// The page with the output of a step's build or job.
-    fn output(&self, step: &ComposeStep) -> Option<String> {
-        let mut services = self.project.services.iter();
-        let app = ui::segment(&services.find(|it| step.app.as_ref() == Some(&it.app_id))?.app);
-        let build = step.build.as_ref().map(|id| format!("builds/{}", ui::segment(id)));
-        let run = step.run.as_ref().map(|id| format!("schedules/runs/{}", ui::segment(id)));
-        Some(format!("/apps/{app}/{}", build.or(run)?))
-    }
-}
-
-/// The causes of a failure, and the jobs' output, which the controller indents.
-fn failure(operation: &ComposeOperation) -> Option<(String, String)> {
-    let lines = operation.error.as_ref()?.lines();
-    let (output, causes): (Vec<_>, Vec<_>) = lines.partition(|line| line.starts_with("  "));
-    let output = Vec::from_iter(output.iter().filter_map(|line| line.strip_prefix("  ")));
-    Some((causes.join("\n"), output.join("\n")))
 }
 
 fn service_badge(service: &ComposeService) -> Badge {
@@ -118,5 +103,15 @@ async fn show(page: Page, Path(name): Path<String>, Query(selection): Query<Sele
     if selection.credentials {
         credentials = Some(page.api.template_variables(&name).await?);
     }
-    render(&ProjectPage { page, project, template, credentials })
+    let mut operation = None;
+    if let Some(latest) =
+        project.operation.as_ref().filter(|it| it.status != OperationStatus::Complete)
+    {
+        // An older controller lacks the endpoint.
+        operation = match page.api.any_operation(&latest.id).await {
+            Err(error) if error.is_not_found() => None,
+            found => Some(found?),
+        };
+    }
+    render(&ProjectPage { page, project, operation, template, credentials })
 }
