@@ -1,11 +1,10 @@
 //! No secret is in a dump of the database, and a missing master key is a clear error.
 
-use std::process::Command;
-
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use controller::MasterKey;
 use controller_api::{Release, ReleaseFile, files};
+pub(crate) use fixture::dump;
 use fixture::{On, PASSWORD, Server, Worker, eventually, master_key, serve, switch_encryption};
 use kit_envelope::DataKey;
 use kit_envelope::json::{self, Secret};
@@ -82,13 +81,6 @@ async fn plant(server: &Server, name: &str, receiver: &str) -> (Vec<String>, Vec
     user.post("/account/totp", &json!({"password": PASSWORD}).to_string()).await.ok();
     let paths = ["release", "jobs", "resources", "preview-env", "routes", "deploy-key"].map(at);
     (markers, [paths.to_vec(), vec!["/ssh/host-key".to_owned()]].concat())
-}
-
-pub(crate) fn dump(server: &Server) -> String {
-    let mut command = Command::new(kit_pg::test_server::programs().join("pg_dump"));
-    let output = command.args(["--data-only", server.database.url()]).output().unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap()
 }
 
 /// Whether the dump has the marker as text, in hexadecimal, or in Base64 at any offset.
