@@ -36,12 +36,33 @@ enum Action {
     Restore(RestoreArgs),
     /// List the deleted apps and projects that you can restore
     Deleted,
-    /// List the latest restores of your teams, or follow one
+    /// List the latest restores of your teams, follow one, or undo one
     Restores {
         /// The restore to follow; the command fails unless it succeeds
         #[arg(value_name = "id")]
         id: Option<OperationId>,
+        #[command(subcommand)]
+        action: Option<RestoresAction>,
     },
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum RestoresAction {
+    /// Switch back to the databases and volumes that a restore has replaced, and unless it had --only, to the previous
+    /// release
+    Undo(UndoArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct UndoArgs {
+    /// The restore, as `flynn backup restores` lists it
+    #[arg(value_name = "id")]
+    id: OperationId,
+    #[arg(short, long)]
+    yes: bool,
+    /// Print the undo's ID, and do not wait
+    #[arg(short, long)]
+    detach: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -107,11 +128,27 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             let (kind, name) = source(project.as_deref(), context)?;
             restore(&controller, RestoreRequest::new(kind, &name), args, json, context).await
         }
-        Some(Action::Restores { id: Some(id) }) => {
+        Some(Action::Restores { id: Some(_), action: Some(_) }) => {
+            Err(Error::msg("the ID must follow the verb")
+                .hint("run `flynn backup restores undo <id>`"))
+        }
+        Some(Action::Restores { action: Some(RestoresAction::Undo(args)), .. }) => {
+            let restore = controller.find_restore(&args.id).await.map_err(failed)?;
+            if project.is_some() || context.names_app {
+                let (kind, name) = source(project.as_deref(), context)?;
+                if (kind, &name) != (restore.kind, &restore.target) {
+                    let Restore { id, kind, target, .. } = restore;
+                    let text = format!("restore {id} is one of the {kind} {target}, not of {name}");
+                    return Err(Error::msg(text).hint("omit -a and -p"));
+                }
+            }
+            undo(&controller, &restore, &args, json, context).await
+        }
+        Some(Action::Restores { id: Some(id), .. }) => {
             let restore = controller.find_restore(&id).await.map_err(failed)?;
             follow(&controller, restore, json, context).await
         }
-        Some(Action::Restores { id: None }) => {
+        Some(Action::Restores { id: None, .. }) => {
             let mut restores = controller.restores().await.map_err(failed)?;
             if project.is_some() || context.names_app {
                 let (kind, name) = source(project.as_deref(), context)?;
@@ -161,10 +198,15 @@ fn list_restores(restores: Vec<Restore>, json: bool, context: &mut Context<'_>) 
     let header =
         ["ID", "SOURCE", "TARGET", "DATA", "BACKUP", "STATUS", "STARTED", "AUTHOR", "ERROR"];
     context.list(json, restores, header, |restore| {
+        let mode = match (&restore.undoes, restore.replace) {
+            (Some(_), _) => "undo",
+            (None, true) => "replace",
+            (None, false) => "copy",
+        };
         [
             restore.id.to_string(),
             restore.source,
-            format!("{} ({})", restore.target, if restore.replace { "replace" } else { "copy" }),
+            format!("{} ({mode})", restore.target),
             if restore.only.is_empty() { "all".to_owned() } else { restore.only.join(",") },
             precise_time(restore.from),
             restore.status.to_string(),
@@ -202,16 +244,57 @@ async fn restore(
         request.from = Some(confirm(controller, &request, context).await?);
     }
     let started = controller.start_restore(&request).await.map_err(failed)?;
-    if args.detach {
+    wait(controller, started, args.detach, json, context).await
+}
+
+async fn undo(
+    controller: &Controller,
+    restore: &Restore,
+    args: &UndoArgs,
+    json: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let Restore { id, kind, target, only, created_at, .. } = restore;
+    if !args.yes {
+        if json {
+            return Err(Error::msg("an undo needs a confirmation, which --json cannot show")
+                .hint("pass -y/--yes"));
+        }
+        context.stdout(format!(
+            "This returns {} of the {kind} {target} to the state before the restore of {}, and restarts its jobs.\n\
+             Later writes remain only in the restored databases and volumes, which stay restorable for a limited time.",
+            describe_data(only),
+            precise_time(*created_at)
+        ))?;
+        if !context.confirm("Continue?")? {
+            return Err(Error::msg("nothing was changed"));
+        }
+    }
+    let started = controller.undo_restore(id).await;
+    let started = started.map_err(|error| Error::requiring("undoing restores", error))?;
+    wait(controller, started, args.detach, json, context).await
+}
+
+fn describe_data(only: &[String]) -> String {
+    match only.is_empty() {
+        true => "the release, variables, scale, databases and volumes".to_owned(),
+        false => only.join(", "),
+    }
+}
+
+async fn wait(
+    controller: &Controller,
+    started: Restore,
+    detach: bool,
+    json: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    if detach {
         let id = &started.id;
         context.stderr(format!("To follow it, run `flynn backup restores {id}`."))?;
         return if json { context.json(&started) } else { context.stdout(id) };
     }
-    if context.is_terminal() {
-        context.stderr(
-            "This continues if you interrupt it; `flynn backup restores` shows its result.",
-        )?;
-    }
+    crate::operation::announce(context)?;
     follow(controller, started, json, context).await
 }
 
@@ -232,10 +315,7 @@ async fn confirm(
         .hint("pass that time or a later one to --from"),
         None => no_backups(*kind, source),
     })?;
-    let data = match only.is_empty() {
-        true => "the release, variables, scale, databases and volumes".to_owned(),
-        false => only.join(", "),
-    };
+    let data = describe_data(only);
     context.stdout(format!(
         "This replaces {data} of the {kind} {source} with the backup that started at {}, and restarts its jobs.\n\
          The backup can contain changes from after its start. To check its data first, omit --replace.\n\
@@ -255,16 +335,7 @@ async fn follow(
     json: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let hint =
-        format!("the restore continues; to follow it, run `flynn backup restores {}`", restore.id);
-    let mut printed = Ok(());
-    let followed = controller.follow_restore(restore, |message| {
-        if printed.is_ok() {
-            printed = context.stderr(&message.text);
-        }
-    });
-    let restore = followed.await.map_err(|error| Error::from(error).hint(hint))?;
-    printed?;
+    let restore = crate::operation::follow(controller, restore, None, context).await?;
     if json {
         context.json(&restore)?;
     }
@@ -273,13 +344,23 @@ async fn follow(
     {
         crate::deploy::failed::show_job(controller, failed.app.as_str(), &job, context).await?;
     }
+    if let Some(until) = restore.undoable_until.filter(|_| restore.is_undoable()) {
+        let until = precise_time(until);
+        context.stderr(format!(
+            "You can undo this until {until} with `flynn backup restores undo {}`.",
+            restore.id
+        ))?;
+    }
     if restore.status != OperationStatus::Complete {
         return Err(Error::msg(restore.error.as_deref().unwrap_or("the restore failed")));
     }
     if json {
         return Ok(());
     }
-    let Restore { kind, source, target, from, only, .. } = restore;
+    let Restore { kind, source, target, from, only, undoes, .. } = restore;
+    if let Some(id) = undoes {
+        return context.stdout(format!("Undid the restore {id} of the {kind} {target}."));
+    }
     let data = if only.is_empty() { String::new() } else { format!("{} of ", only.join(", ")) };
     let copy = if source == target { String::new() } else { format!(" as {target}") };
     context.stdout(format!(

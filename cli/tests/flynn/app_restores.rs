@@ -130,6 +130,42 @@ async fn a_replacement_uses_the_backup_that_was_confirmed() {
 }
 
 #[tokio::test]
+async fn an_undo_is_confirmed_and_followed() {
+    let (controller, user) = start().await;
+    let id = uuid(1);
+    let words = format!("backup restores undo {id}");
+    controller.answer(&format!("GET /restores/{id}"), &restore("complete", &[]).to_string());
+    for (more, input, error) in [
+        ("", "no\n", "nothing was changed"),
+        ("--json", "yes\n", "pass -y"),
+        ("-a blog", "yes\n", "not of blog"),
+    ] {
+        let output = user.flynn_answering(&format!("{words} {more}"), input).await;
+        assert!(output.status == 1 && output.err.contains(error), "{more}: {output:?}");
+    }
+    assert_eq!(controller.changes(), [""; 0]);
+    assert!(user.flynn(&format!("{words} -y")).await.err.contains("does not support undoing"));
+
+    let mut undo = restore("complete", &[]);
+    undo["id"] = json!(uuid(2));
+    undo["undoes"] = json!(id);
+    undo["undoable_until"] = json!("2100-01-01T00:00:00Z");
+    controller.answer(&format!("POST /restores/{id}/undo"), &undo.to_string());
+    let lines = [
+        format!(
+            "2| You can undo this until 2100-01-01 00:00:00 UTC with `flynn backup restores undo {}`.",
+            uuid(2)
+        ),
+        format!("1| Undid the restore {id} of the app shop-restored."),
+    ];
+    TestUser::check(
+        &user.flynn(&format!("{words} -y")).await,
+        0,
+        &lines.each_ref().map(String::as_str),
+    );
+}
+
+#[tokio::test]
 async fn mistakes_and_older_clusters_get_clear_errors() {
     let (controller, user) = start().await;
     controller.answer("GET /backups?kind=app&name=blog", "[]");

@@ -141,8 +141,25 @@ pub struct Restore {
     /// The restored job that did not respond, if that is why it failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_job: Option<RestoredJob>,
+    /// The restore that this one undoes. The fields that describe the request are those of that restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoes: Option<OperationId>,
+    /// Until when it can be undone, if it has replaced something.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undoable_until: Option<Timestamp>,
+    /// The restore that has undone this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undone_by: Option<OperationId>,
     pub created_at: Timestamp,
     pub finished_at: Option<Timestamp>,
+}
+
+impl Restore {
+    /// Whether it has finished, and what it has replaced is still kept. Later changes may prevent the undo nevertheless.
+    pub fn is_undoable(&self) -> bool {
+        self.status != OperationStatus::Running
+            && self.undoable_until.is_some_and(|until| until.0 > chrono::Utc::now())
+    }
 }
 
 /// A job that a restore has started.

@@ -47,6 +47,10 @@ pub(crate) enum Task {
     VolumeMove { id: OperationId },
     /// Restore an app or project from a backup.
     Restore { id: OperationId },
+    /// Undo a restore. It is a kind of its own, because a worker of 0.5.0 would take it for a restore without data.
+    RestoreUndo { id: OperationId },
+    /// Enable the continuous backup, or change its settings.
+    BackupSetup { id: OperationId },
 }
 
 /// A task that this worker has claimed.

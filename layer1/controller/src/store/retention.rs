@@ -32,6 +32,8 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
     // Backups may be kept for much longer than the history.
     ("former names and teams", Age::Audit, super::ownerships::DELETE_OLD),
     ("restores", Age::History, super::restores::DELETE_OLD),
+    ("what restores have replaced", Age::EventWait, super::restores::ERASE_ORIGINALS),
+    ("backup setups", Age::History, super::backup_setups::DELETE_OLD),
     ("write-only values", Age::EventWait, super::variables::DELETE_UNUSED),
     (
         "expired tokens",

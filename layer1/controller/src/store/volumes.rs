@@ -163,7 +163,7 @@ pub(crate) async fn list_for_backup(db: &impl Db) -> Result<Vec<SavedVolume>> {
 }
 
 /// How long the data of a removed volume or a deleted app is kept.
-pub(super) const KEPT_DAYS: i32 = 7;
+pub(crate) const KEPT_DAYS: i32 = 7;
 
 /// Names volumes of an app: a shared one, or those of which the jobs of a type have one each.
 #[derive(Debug, Default, Deserialize)]

@@ -2,14 +2,9 @@
 
 use kit_http::{ClientError, encode_component};
 use kit_ids::OperationId;
-use tokio::time::Instant;
 
-use super::operations::{MAX_OUTAGE, MAX_PAUSE, MIN_PAUSE, is_outage};
 use super::{Client, path};
-use crate::{
-    DeletedSource, OperationMessage, OperationStatus, Restore, RestoreKind, RestoreRequest,
-    StoredBackup,
-};
+use crate::{DeletedSource, OperationMessage, Restore, RestoreKind, RestoreRequest, StoredBackup};
 
 type Result<T> = std::result::Result<T, ClientError>;
 
@@ -29,6 +24,11 @@ impl Client {
         self.http.post_json("/restores", request).await
     }
 
+    /// Starts a restore that switches back to what this one has replaced. If that is running, it returns it.
+    pub async fn undo_restore(&self, id: &OperationId) -> Result<Restore> {
+        self.http.post_json(&path(&["restores", id.as_str(), "undo"]), &()).await
+    }
+
     /// The latest restores of the teams of which the caller is an admin, the newest first.
     pub async fn restores(&self) -> Result<Vec<Restore>> {
         self.http.get_json("/restores").await
@@ -41,23 +41,9 @@ impl Client {
     /// Passes each message of a restore to `show`, and returns the restore when it has completed or failed.
     pub async fn follow_restore(
         &self,
-        mut restore: Restore,
-        mut show: impl FnMut(&OperationMessage),
+        restore: Restore,
+        show: impl FnMut(&OperationMessage),
     ) -> Result<Restore> {
-        let (mut shown, mut pause, mut responded) = (0, MIN_PAUSE, Instant::now());
-        loop {
-            restore.messages.iter().skip(shown).for_each(&mut show);
-            shown = shown.max(restore.messages.len());
-            if restore.status != OperationStatus::Running {
-                return Ok(restore);
-            }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 5 / 4).min(MAX_PAUSE);
-            match self.find_restore(&restore.id).await {
-                Ok(current) => (restore, responded) = (current, Instant::now()),
-                Err(error) if is_outage(&error) && responded.elapsed() < MAX_OUTAGE => {}
-                Err(error) => return Err(error),
-            }
-        }
+        self.follow_operation(restore, show).await
     }
 }

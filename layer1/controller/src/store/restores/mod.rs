@@ -9,6 +9,7 @@ use kit_ids::{AppId, GroupId, OperationId};
 use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
 
+use self::original::Original;
 use self::plan::Plan;
 use super::change::Change;
 use super::delegation::Principal;
@@ -19,6 +20,12 @@ use crate::error::Result;
 /// For `retention::STATEMENTS`.
 pub(super) const DELETE_OLD: &str = "DELETE FROM restores WHERE id IN ( \
        SELECT id FROM restores WHERE finished_at < now() - make_interval(secs => $1) \
+       LIMIT $2 FOR UPDATE SKIP LOCKED)";
+
+/// Likewise. The providers and hosts have destroyed the data that these records describe.
+pub(super) const ERASE_ORIGINALS: &str = "UPDATE restores SET progress = NULL WHERE id IN ( \
+       SELECT id FROM restores WHERE progress IS NOT NULL AND finished_at IS NOT NULL \
+       AND coalesce((report ->> 'undoable_until')::timestamptz, finished_at) < now() - make_interval(secs => $1) \
        LIMIT $2 FOR UPDATE SKIP LOCKED)";
 
 const LISTED: i64 = 50;
@@ -39,6 +46,8 @@ pub(crate) enum Stage {
     #[default]
     Plan,
     Load,
+    /// An undo begins here.
+    Reopen,
     Switch,
     Verify,
     Revert,
@@ -64,8 +73,10 @@ pub(crate) struct Progress {
     pub(crate) plan: Plan,
     /// The services of the replaced apps that responded before they were stopped; `None` until they have been probed.
     pub(crate) responding: Option<Vec<(AppId, String)>>,
-    /// What the switch has replaced, until the restored apps have responded.
-    pub(crate) original: Option<original::Original>,
+    /// What the switch has replaced, unless it was reverted. Only this field outlasts the restore.
+    pub(crate) original: Option<Original>,
+    /// For an undo: what the restore that it undoes has replaced.
+    pub(crate) undone: Option<Original>,
     pub(crate) stopped: Vec<Stopped>,
     /// When the switch stops waiting for their jobs to exit.
     pub(crate) deadline: Option<Timestamp>,
@@ -90,7 +101,8 @@ pub(crate) struct Stopped {
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Switched {
-    /// The provider's name and ID of each replaced database that the provider has yet to remove.
+    /// The provider's name and ID of each replaced database that the provider has yet to remove. Before the switch of
+    /// an undo, they are those that it may have reopened.
     pub(crate) replaced: Vec<(String, String)>,
     pub(crate) started: Vec<AppId>,
     /// The operation that starts a new project.
@@ -109,12 +121,32 @@ pub(crate) async fn insert(change: &Change<'_>, new: &Unfinished) -> Result<()> 
 }
 
 pub(crate) async fn save(change: &Change<'_>, restore: &Unfinished) -> Result<()> {
-    let query = "UPDATE restores SET report = $2, progress = $3, \
-         finished_at = CASE WHEN $3::jsonb IS NULL THEN now() END WHERE id = $1::text::uuid";
     let Unfinished { report, progress, .. } = restore;
-    let progress =
-        report.finished_at.is_none().then_some(RESTORE_PROGRESS.encrypt(change, progress)?);
-    execute(change.tx(), query, params! { report.id.as_str(), Json(report), progress }).await
+    let is_finished = report.finished_at.is_some();
+    let stored = match &progress.original {
+        _ if !is_finished => Some(RESTORE_PROGRESS.encrypt(change, progress)?),
+        None => None,
+        Some(original) => {
+            if let Some(undone) = &report.undoes {
+                let query = "UPDATE restores SET progress = NULL, report = report - 'undoable_until' \
+                     || jsonb_build_object('undone_by', $2::text) WHERE id = $1::text::uuid";
+                execute(change.tx(), query, &[&undone.as_str(), &report.id.as_str()]).await?;
+            }
+            let kept = Progress { original: Some(original.clone()), ..Progress::default() };
+            Some(RESTORE_PROGRESS.encrypt(change, &kept)?)
+        }
+    };
+    let query = "UPDATE restores SET report = $2, progress = $3, finished_at = CASE WHEN $4 THEN now() END \
+         WHERE id = $1::text::uuid";
+    let values = params! { report.id.as_str(), Json(report), stored, is_finished };
+    execute(change.tx(), query, values).await
+}
+
+/// What a restore has replaced, unless that record was never made or has been erased.
+pub(crate) async fn replaced(db: &impl Db, id: &OperationId) -> Result<Option<Original>> {
+    let query = "SELECT progress FROM restores WHERE id = $1::text::uuid";
+    one(db, query, &[&id.as_str()], |row| Ok(RESTORE_PROGRESS.json::<Progress>(row)?.original))
+        .await
 }
 
 pub(crate) async fn unfinished(db: &impl Db, id: &OperationId) -> Result<Option<Unfinished>> {

@@ -2,30 +2,46 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{Resource, ScalingPolicy};
-use kit_ids::{AppId, GroupId, ReleaseId, ResourceId, VolumeId};
+use controller_api::resource_variables::Vars;
+use controller_api::{ProcessCounts, ProcessTags, Resource, ScalingPolicy, Volume};
+use kit_ids::{AppId, GroupId, ReleaseId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::compose::{ServiceState, Settings};
-use crate::store::encryption::columns::RESOURCE_ENV;
-use crate::store::volumes::KEPT_DAYS;
 use crate::store::{all, execute, resources, rows};
 
-/// Everything that the switch overwrites or removes.
+/// Everything that a switch has overwritten or removed. It contains secrets, and is a stored format.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Original {
     /// The newest event before the switch.
     pub(crate) event: i64,
+    /// The ID of the app or group that was replaced.
+    pub(crate) target: String,
+    /// That app, or those of the project's services that were in the backup.
+    pub(crate) targets: Vec<AppId>,
+    /// The apps that get their release and settings back.
     pub(crate) apps: Vec<OriginalApp>,
-    pub(crate) databases: Vec<Resource>,
-    pub(crate) volumes: Vec<VolumeId>,
     pub(crate) project: Option<OriginalProject>,
-    /// The resources that take their place, each with the name of its provider.
-    pub(crate) new_databases: Vec<(String, ResourceId)>,
-    pub(crate) new_volumes: Vec<VolumeId>,
+    pub(crate) databases: Vec<OriginalDatabase>,
+    /// The least recently used one is first.
+    pub(crate) volumes: Vec<Volume>,
+    pub(crate) new_volumes: Vec<Volume>,
+    /// The provider's name and the external ID of each new database that has replaced none.
+    pub(crate) added_databases: Vec<(String, String)>,
+    pub(crate) added_schedules: Vec<String>,
+}
+
+impl Original {
+    /// The provider's name and the external ID of each replaced database.
+    pub(crate) fn database_ids(&self) -> Vec<(String, String)> {
+        self.databases
+            .iter()
+            .map(|it| (it.provider.clone(), it.resource.external_id.clone()))
+            .collect()
+    }
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -34,11 +50,26 @@ pub(crate) struct OriginalApp {
     pub(crate) release: Option<ReleaseId>,
     /// The release that the switch has made current.
     pub(crate) new_release: Option<ReleaseId>,
-    /// The ID and command of each schedule.
-    pub(crate) commands: Vec<(String, String)>,
+    pub(crate) processes: ProcessCounts,
+    pub(crate) tags: ProcessTags,
     pub(crate) uses: Vec<VariableUse>,
     /// The scaling policy of each process type.
     pub(crate) policies: BTreeMap<String, ScalingPolicy>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct OriginalDatabase {
+    /// The name of the provider.
+    pub(crate) provider: String,
+    pub(crate) resource: Resource,
+    /// Whether a release referred to it.
+    pub(crate) was_in_use: bool,
+    /// The external ID of the database that has taken its place.
+    pub(crate) successor: String,
+    /// The passwords of the read-only logins of this database and of its successor.
+    pub(crate) readers: [Option<String>; 2],
+    /// Its variables after an undo has reopened it, which changes its password.
+    pub(crate) reopened: Option<Vars>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -81,23 +112,16 @@ pub(crate) async fn put_uses(change: &Change<'_>, app: &AppId, uses: &[VariableU
     Ok(())
 }
 
-/// Undoes `resources::delete` for a resource that its provider still has.
+/// Undoes `resources::delete` for a resource that its provider has open.
 pub(crate) async fn reinstate(change: &mut Change<'_>, resource: &Resource) -> Result<()> {
     // While the resource is deleted, linking does not change its owner. Its apps are listed newest first.
     let apps = Vec::from_iter(resource.apps.iter().rev().cloned());
     resources::link(change, resource, &apps).await?;
-    let query = "UPDATE resources SET deleted_at = NULL, env = $2, used_by = DEFAULT WHERE id = $1::text::uuid";
-    let env = RESOURCE_ENV.encrypt(change, &resource.env)?;
-    execute(change.tx(), query, params! { rows::text_of(resource.id.as_ref()), env }).await?;
+    let query = "UPDATE resources SET deleted_at = NULL, used_by = DEFAULT, owner_id = CASE \
+           WHEN owner_id = ANY($2::text[]::uuid[]) THEN owner_id ELSE coalesce(first_attached_app(id), owner_id) END \
+         WHERE id = $1::text::uuid";
+    let id = rows::text_of(resource.id.as_ref()).unwrap_or_default();
+    execute(change.tx(), query, params! { id, rows::texts(&apps) }).await?;
+    resources::update_env(change, &id, resource).await?;
     resources::announce(change, controller_api::EventType::Resource, resource)
-}
-
-/// Removes the new volumes with the usual retention, and puts the original ones back in use.
-pub(crate) async fn swap_volumes(change: &Change<'_>, original: &Original) -> Result<()> {
-    let remove = "UPDATE volumes SET decommissioned_at = now(), kept_until = now() + make_interval(days => $2) \
-         WHERE id = ANY($1::text[]::uuid[]) AND decommissioned_at IS NULL";
-    execute(change.tx(), remove, params! { rows::texts(&original.new_volumes), KEPT_DAYS }).await?;
-    let restore = "UPDATE volumes SET decommissioned_at = NULL, kept_until = NULL \
-         WHERE id = ANY($1::text[]::uuid[]) AND kept_until > now()";
-    execute(change.tx(), restore, params! { rows::texts(&original.volumes) }).await
 }

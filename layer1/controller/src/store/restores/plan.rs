@@ -70,6 +70,12 @@ pub(crate) struct Database {
     pub(crate) key: OperationId,
     /// The configuration in that request, from the time when the provider may have got it.
     pub(crate) config: Option<serde_json::Value>,
+    /// The resource whose server and logins the new one inherits.
+    #[serde(default)]
+    pub(crate) replaces: Option<ResourceId>,
+    /// The passwords of the read-only logins of that resource and of the new one.
+    #[serde(default)]
+    pub(crate) readers: [Option<String>; 2],
     /// No app has it before the switch.
     pub(crate) new: Option<ResourceId>,
     pub(crate) is_loaded: bool,

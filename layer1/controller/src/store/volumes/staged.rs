@@ -22,7 +22,7 @@ pub(crate) async fn abandon(change: &Change<'_>, id: &VolumeId) -> Result<()> {
     execute(change.tx(), query, &[&id.as_str()]).await
 }
 
-/// Gives the volume to an app in the place of `like`, as the one that was used last. `None` if it has expired.
+/// Gives a staged or removed volume to an app in the place of `like`, as the one that was used last. `None` if it has expired.
 pub(crate) async fn assign(
     change: &Change<'_>,
     id: &VolumeId,

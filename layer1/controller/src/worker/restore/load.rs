@@ -9,51 +9,50 @@ use placement::HostState;
 use serde_json::json;
 
 use super::archive::Archive;
-use super::{Run, Step, temporary, warning};
+use super::{Next, Run, Step, temporary, warning};
 use crate::apps::resources::provisioning::ProviderError;
 use crate::apps::resources::requests::{self, SCRATCH};
-use crate::apps::resources::{dumps, operations, provisioning, servers};
+use crate::apps::resources::{dumps, logins, operations, provisioning, servers};
 use crate::apps::volumes::files;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::state::hosts::Host;
 use crate::store;
 use crate::store::restores::Stage;
 use crate::store::restores::plan::{Database, Volume};
-use crate::worker::operation::Failure;
 use crate::worker::operation::call::{CallError, Effect};
+use crate::worker::runner::Failure;
 
 /// For an error that a restart of the database server causes, but that may also be permanent: about two minutes.
 const SERVER_ERROR_RETRIES: u32 = 8;
 
 impl Run<'_> {
-    pub(super) async fn load_next(&mut self, archive: &mut Option<Archive>) -> Step {
+    pub(super) async fn load_next(&mut self) -> Step {
         self.authorize(&self.worker.client().await?).await?;
-        let plan = &self.restore.progress.plan;
+        let plan = &self.operation.progress.plan;
         let database = plan.databases.iter().position(|it| it.entry.is_some() && !it.is_loaded);
         let volume = plan.volumes.iter().position(|it| it.loaded_on.is_none());
         if !plan.images.is_empty() {
-            self.load_images(self.open(archive).await?).await?;
-            self.restore.progress.plan.images.clear();
+            self.load_images(self.open().await?).await?;
+            self.operation.progress.plan.images.clear();
         } else if let Some(index) = database {
-            let archive = self.open(archive).await?;
+            let archive = self.open().await?;
             self.load_database(archive, index).await?;
         } else if let Some(index) = volume {
-            let archive = self.open(archive).await?;
+            let archive = self.open().await?;
             self.load_volume(archive, index).await?;
         } else {
-            (*archive, self.restore.progress.backup) = (None, None);
-            self.advance(Stage::Switch);
+            self.operation.progress.backup = None;
+            return Ok(self.save(Next::Stage(Stage::Switch)).await?);
         }
-        self.restore.progress.attempts = 0;
-        Ok(self.save().await?)
+        Ok(self.save(Next::Continue).await?)
     }
 
     fn database(&mut self, index: usize) -> &mut Database {
-        &mut self.restore.progress.plan.databases[index]
+        &mut self.operation.progress.plan.databases[index]
     }
 
     fn volume(&mut self, index: usize) -> &mut Volume {
-        &mut self.restore.progress.plan.volumes[index]
+        &mut self.operation.progress.plan.volumes[index]
     }
 
     /// A repeated load replaces what an earlier one has loaded.
@@ -66,8 +65,8 @@ impl Run<'_> {
                 Box::pin(self.create_database(&provider, index)).await?.id.ok_or(Error::NotFound)?
             }
         };
-        let new = store::resources::find(&self.worker.client().await?, &id).await?;
-        let new = new.resource.provisioned();
+        let resource = store::resources::find(&self.worker.client().await?, &id).await?.resource;
+        let new = resource.provisioned();
         let provider = servers::provider_of(self.worker, &provider, &new.id).await?;
         let client = dumps::client(self.worker, &provider).await?;
         let entry = self.database(index).entry.clone().unwrap_or_default();
@@ -94,22 +93,61 @@ impl Run<'_> {
             let is_server_error = error.api().is_some_and(|it| it.status().is_server_error());
             provider_failure(CallError::new(&provider, &error), is_server_error)
         })?;
-        self.add(warnings.iter().map(|text| warning(format!("warning: {name}: {text}"))));
+        self.add_all(warnings.iter().map(|text| warning(format!("warning: {name}: {text}"))));
+        if let Some(old) = self.replaced(index).await? {
+            self.database(index).readers = self.inherit_reader(&provider, &old, &resource).await;
+        }
         self.database(index).is_loaded = true;
         Ok(())
+    }
+
+    /// The resource that a database of the plan will replace.
+    async fn replaced(&self, index: usize) -> Result<Option<Resource>> {
+        let Some(id) = &self.operation.progress.plan.databases[index].replaces else {
+            return Ok(None);
+        };
+        let found = optional(store::resources::find(&self.worker.client().await?, id).await)?;
+        Ok(found.map(|it| it.resource))
+    }
+
+    /// Gives `new` a read-only login if `old` has one, and returns their passwords. A failure is only a warning,
+    /// because a broken server may be the reason for the restore.
+    pub(super) async fn inherit_reader(
+        &mut self,
+        provider: &Provider,
+        old: &Resource,
+        new: &Resource,
+    ) -> [Option<String>; 2] {
+        let inherit = async {
+            let password = logins::reader_password(self.controller(), old).await?;
+            if password.is_some() {
+                logins::add_reader(self.controller(), new).await?;
+            }
+            Ok::<_, Error>([password, logins::reader_password(self.controller(), new).await?])
+        };
+        let inherited = inherit.await;
+        inherited.unwrap_or_else(|error| {
+            self.warn(format!(
+                "warning: if the replaced {} database has a read-only login, add it again with `read-only add`: {}",
+                provider.name,
+                error.message()
+            ));
+            [None, None]
+        })
     }
 
     /// The provider responds to a repeated request with the same resource.
     async fn create_database(&mut self, provider: &Provider, index: usize) -> Step<Resource> {
         let mut config = json!({ SCRATCH: true });
-        let starting =
-            |error: Error| Failure::Temporary(error.message().to_owned(), SERVER_ERROR_RETRIES);
         // The app that gets the database may not exist yet, so only its team is known.
-        let owner = App { team: self.restore.report.team.clone(), ..App::default() };
+        let owner = App { team: self.operation.report.team.clone(), ..App::default() };
         let Database { resource, key, config: sent, .. } =
-            &self.restore.progress.plan.databases[index];
+            &self.operation.progress.plan.databases[index];
+        let like = self.replaced(index).await?.unwrap_or_else(|| resource.clone());
         let client = self.worker.client().await?;
-        let options = servers::options_like(&client, provider, resource).await?;
+        let mut options = servers::options_like(&client, provider, &like).await?;
+        // The order of text belongs to the data.
+        options.locale = store::resources::locale(resource).map(str::to_owned);
         let earlier = match sent {
             Some(sent) => servers::of_request(&client, sent).await?,
             None => None,
@@ -119,16 +157,17 @@ impl Run<'_> {
             Some(placement) => placement,
             None => servers::select(self.worker, provider, &owner, &options, key.as_str()).await?,
         };
-        let count = servers::start(self.worker, provider, &placement).await.map_err(starting)?;
+        let count =
+            servers::start(self.worker, provider, &placement).await.map_err(|it| starting(&it))?;
         servers::configure(&mut config, (provider, &placement), Some(&owner), &options, count);
         // The dump of a Redis database may not fit into the default limits.
-        let original = self.database(index).resource.external_id.clone();
+        let original = like.external_id;
         let is_stored =
             store::resources::is_stored(&self.worker.client().await?, provider, &original).await?;
         if is_stored
             || provisioning::removed(self.worker, provider)
                 .await
-                .map_err(starting)?
+                .map_err(|it| starting(&it))?
                 .iter()
                 .any(|it| it.id == original)
         {
@@ -136,16 +175,12 @@ impl Run<'_> {
         }
         self.database(index).config = Some(config.clone());
         self.note(format!("Loading the data into a new {} database...", provider.name));
-        self.save().await?;
+        self.save(Next::Continue).await?;
         let key = self.database(index).key.clone();
         let located = placement.provider(provider);
         let created =
             provisioning::create(&self.worker.0.http, located, &config, key.as_str()).await;
-        let created = created.map_err(|error| {
-            let is_server_error =
-                matches!(&error, ProviderError::Status { status, .. } if status.is_server_error());
-            provider_failure(error.into(), is_server_error)
-        })?;
+        let created = created.map_err(creation_failure)?;
         let expected = servers::expected_id(&config, key.as_str());
         let created = placement.adopt(created, &expected).map_err(Error::from)?;
         let resource = Resource {
@@ -159,7 +194,7 @@ impl Run<'_> {
         let resource = store::resources::insert(&mut change, resource).await?;
         let database = self.database(index);
         (database.new, database.config) = (resource.id.clone(), None);
-        self.commit(change).await?;
+        self.commit(change, Next::Continue).await?;
         drop(client);
         requests::publish(self.worker, &resource).await;
         Ok(resource)
@@ -176,7 +211,7 @@ impl Run<'_> {
         }
         store::volumes::staged::insert(&change, &id, &host.id).await?;
         self.note(format!("Loading {saved} into a new volume..."));
-        self.commit(change).await?;
+        self.commit(change, Next::Continue).await?;
         drop(client);
         let size = saved.volume.size.try_into().unwrap_or_default();
         let (files, search) = archive.searched_body(&saved.entry(), self.original_passwords())?;
@@ -189,7 +224,7 @@ impl Run<'_> {
         match search.await.map_err(|error| Error::internal(&error))? {
             Ok(paths) => {
                 self.volume(index).has_password = !paths.is_empty();
-                self.add(
+                self.add_all(
                     paths.iter().map(|it| {
                         warning(format!("warning: {}", saved.describe_password_file(it)))
                     }),
@@ -197,7 +232,7 @@ impl Run<'_> {
             }
             Err(error) => {
                 let cause = error.kind();
-                self.add([warning(format!(
+                self.add_all([warning(format!(
                     "warning: cannot search {saved} for database passwords: {cause}"
                 ))]);
             }
@@ -207,21 +242,21 @@ impl Run<'_> {
         // The host enlarges a volume whose files do not fit.
         store::volumes::grow(&change, &id, created.size.try_into().unwrap_or(i64::MAX)).await?;
         self.volume(index).loaded_on = Some(host.id);
-        self.commit(change).await?;
+        self.commit(change, Next::Continue).await?;
         Ok(())
     }
 
     /// The passwords that the restored files must not use: a copy has none of the original's databases, and a replaced
     /// database gets a new password.
     fn original_passwords(&self) -> Vec<String> {
-        let databases = self.restore.progress.plan.databases.iter();
-        let changed = databases.filter(|it| !self.restore.request.replace || it.entry.is_some());
+        let databases = self.operation.progress.plan.databases.iter();
+        let changed = databases.filter(|it| !self.operation.request.replace || it.entry.is_some());
         resource_variables::passwords(changed.map(|it| &it.resource.env))
     }
 
     /// A job needs all its volumes on one host. Otherwise the former host is preferred, because it had the job's tags.
     async fn choose_host(&self, saved: &SavedVolume) -> Result<Host> {
-        let (controller, volumes) = (self.controller(), &self.restore.progress.plan.volumes);
+        let (controller, volumes) = (self.controller(), &self.operation.progress.plan.volumes);
         let mut group = volumes.iter().filter(|it| it.saved.group() == saved.group());
         if let Some(host) = group.find_map(|it| it.loaded_on.as_ref()) {
             return files::find_host(controller, host).await;
@@ -263,6 +298,16 @@ fn role_settings(saved: &ResourceEntry) -> Option<MoveStep> {
     let settings = settings.map(|(name, value)| Setting { scope: SettingScope::Role, name, value });
     let inventory = Inventory { settings: settings.collect(), ..Inventory::default() };
     (!inventory.settings.is_empty()).then_some(MoveStep::Finish(inventory))
+}
+
+pub(super) fn starting(error: &Error) -> Failure {
+    Failure::Temporary(error.message().to_owned(), SERVER_ERROR_RETRIES)
+}
+
+pub(super) fn creation_failure(error: ProviderError) -> Failure {
+    let is_server_error =
+        matches!(&error, ProviderError::Status { status, .. } if status.is_server_error());
+    provider_failure(error.into(), is_server_error)
 }
 
 /// The provider may be starting, or still be loading the dump for a worker that has exited.

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::resource_variables::url_variables;
-use controller_api::{App, Resource, Role};
+use controller_api::{App, Resource, RestoreKind, Role};
 use kit_ids::{AppId, GroupId};
 use kit_pg::GenericClient;
 
-use super::Run;
+use super::{Run, original};
 use crate::apps::resources::operations;
 use crate::apps::{protection, releases};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
@@ -30,14 +30,22 @@ pub(super) struct Scope {
 impl Run<'_> {
     /// The group of the project that is replaced.
     pub(super) fn group(&self) -> Option<GroupId> {
-        let progress = &self.restore.progress;
-        progress.plan.project.as_ref().and(progress.target.as_ref())?.parse().ok()
+        let is_project = self.operation.request.kind == RestoreKind::Project;
+        self.operation.progress.target.as_ref().filter(|_| is_project)?.parse().ok()
     }
 
     /// The value of [`Scope::targets`].
     pub(super) async fn existing(&self, db: &impl GenericClient) -> Result<BTreeMap<AppId, AppId>> {
-        let progress = &self.restore.progress;
+        let progress = &self.operation.progress;
         let Some(target) = &progress.target else { return Ok(BTreeMap::new()) };
+        if let Some(undone) = &progress.undone {
+            let mut targets = BTreeMap::new();
+            for id in &undone.targets {
+                let found = optional(store::apps::find_id(db, id.as_str()).await)?;
+                targets.extend(found.map(|found| (id.clone(), found)));
+            }
+            return Ok(targets);
+        }
         let Some(group) = self.group() else {
             let app = store::apps::find_id(db, target).await?;
             return Ok(progress.plan.apps.iter().map(|it| (it.id.clone(), app.clone())).collect());
@@ -53,14 +61,14 @@ impl Run<'_> {
 
     /// Takes the locks of a change to several apps, in the order of all other changes.
     pub(super) async fn scope(&self, change: &Change<'_>, caller: &Caller) -> Result<Scope> {
-        let (db, plan) = (change.tx(), &self.restore.progress.plan);
+        let (db, plan) = (change.tx(), &self.operation.progress.plan);
         store::routes::lock(change).await?;
         if let Some(group) = self.group() {
             store::groups::lock(change, &group).await?;
         }
         let mut scope = Scope { targets: self.existing(db).await?, ..Scope::default() };
         let mut affected = BTreeSet::new();
-        if self.restore.request.only.is_empty() {
+        if self.operation.request.only.is_empty() {
             affected.extend(scope.targets.values().cloned());
         }
         for database in &plan.databases {
@@ -69,18 +77,26 @@ impl Run<'_> {
             if let Some(owner) = &owner {
                 replaced = self.counterpart(db, database, owner, &scope).await?;
             }
-            if let Some(old) = &replaced {
-                protection::data::check_resource_removal(db, old).await?;
-                operations::refuse_busy(db, &store::rows::texts(old.id.as_slice())).await?;
-                affected.extend(old.apps.iter().cloned());
-            } else if owner.is_some() {
+            if replaced.is_none() && owner.is_some() {
                 affected.extend(
                     database.resource.apps.iter().filter_map(|it| scope.targets.get(it).cloned()),
                 );
             }
             scope.replaced.push(replaced);
         }
-        for volume in plan.volumes.iter().map(|it| &it.saved.volume) {
+        let mut volumes = Vec::from_iter(plan.volumes.iter().map(|it| &it.saved.volume));
+        if let Some(undone) = &self.operation.progress.undone {
+            scope
+                .replaced
+                .extend(original::check_unchanged(db, undone).await?.into_iter().map(Some));
+            volumes.extend(&undone.volumes);
+        }
+        for old in scope.replaced.iter().flatten() {
+            protection::data::check_resource_removal(db, old).await?;
+            operations::refuse_busy(db, &store::rows::texts(old.id.as_slice())).await?;
+            affected.extend(old.apps.iter().cloned());
+        }
+        for volume in volumes {
             let Some(owner) = self.target(&scope, volume.app.as_ref())? else { continue };
             for peer in store::volumes::shared::peers(db, &owner).await? {
                 let release =
@@ -105,11 +121,15 @@ impl Run<'_> {
         for id in affected {
             let app = store::apps::lock(change, &id).await?;
             let has_moved = scope.targets.values().any(|it| *it == id)
-                && app.team_name() != self.restore.report.team;
+                && app.team_name() != self.operation.report.team;
             if has_moved || app.is_system() || !caller.can(&app, Role::Admin) {
-                return Err(Error::invalid(
-                    "an app outside your control uses the data that would be replaced: omit --replace to restore a copy",
-                ));
+                let hint = match self.operation.report.undoes {
+                    Some(_) => "ask a cluster admin",
+                    None => "omit --replace to restore a copy",
+                };
+                return Err(Error::invalid(format!(
+                    "an app outside your control uses the data that would be replaced: {hint}"
+                )));
             }
             scope.apps.insert(id, app);
         }
@@ -118,7 +138,7 @@ impl Run<'_> {
 
     /// The existing app that gets the data of an app in the backup. `None` if the restore creates one.
     fn target(&self, scope: &Scope, owner: Option<&AppId>) -> Result<Option<AppId>> {
-        let (request, Some(owner)) = (&self.restore.request, owner) else { return Ok(None) };
+        let (request, Some(owner)) = (&self.operation.request, owner) else { return Ok(None) };
         let target = scope.targets.get(owner).cloned();
         if target.is_none() && request.replace && !request.only.is_empty() {
             return Err(Error::invalid(
@@ -137,7 +157,7 @@ impl Run<'_> {
         owner: &AppId,
         scope: &Scope,
     ) -> Result<Option<Resource>> {
-        let (plan, saved) = (&self.restore.progress.plan, &database.resource);
+        let (plan, saved) = (&self.operation.progress.plan, &database.resource);
         let env = releases::current_or_empty(db, &store::apps::find(db, owner.as_str()).await?)
             .await?
             .env;

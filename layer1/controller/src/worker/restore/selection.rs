@@ -3,16 +3,16 @@
 use controller_api::{OperationMessage, RestoreRequest, SavedVolume, short_id};
 use kit_backup::Backup;
 
-use super::archive::Archive;
 use super::records::{self, Records};
-use super::{Run, Step, warning};
+use super::{Next, Run, Step, warning};
 use crate::apps::resources::{engines, operations};
 use crate::integrations::backup::volumes::OMITTED;
 use crate::store;
 use crate::store::change::Change;
 use crate::store::restores::Stage;
+use crate::store::restores::original::Original;
 use crate::store::restores::plan::{Database, Plan, Volume};
-use crate::worker::operation::Failure;
+use crate::worker::runner::Failure;
 
 /// The app of the servers whose databases a backup dumps by itself.
 const PLATFORM_SERVER: &str = "postgres";
@@ -28,20 +28,20 @@ struct Part {
 }
 
 impl Run<'_> {
-    pub(super) async fn plan(&mut self, archive: &mut Option<Archive>) -> Step {
-        self.note(format!("Verifying the backup of {}...", self.restore.report.from.0));
-        self.save().await?;
-        let archive = self.open(archive).await?;
-        let (kind, source) = (self.restore.request.kind, self.restore.progress.source.clone());
+    pub(super) async fn plan(&mut self) -> Step {
+        self.note(format!("Verifying the backup of {}...", self.operation.report.from.0));
+        self.save(Next::Continue).await?;
+        let archive = self.open().await?;
+        let (kind, source) = (self.operation.request.kind, self.operation.progress.source.clone());
         let records = archive.read(move |backup| records::read(backup, kind, &source)).await?;
         self.check_team(records.team.clone()).await?;
-        let request = self.restore.request.clone();
+        let request = self.operation.request.clone();
         let (plan, warnings) =
             archive.read(move |backup| select(backup, records, &request)).await?;
-        self.restore.progress.plan = plan;
+        self.operation.progress.plan = plan;
 
         let mut client = self.worker.client().await?;
-        let databases = self.restore.progress.plan.databases.iter_mut();
+        let databases = self.operation.progress.plan.databases.iter_mut();
         for database in databases.filter(|it| it.entry.is_some()) {
             // It may have been added again since the backup.
             let provider = operations::find_provider(&client, &database.provider).await?;
@@ -50,13 +50,13 @@ impl Run<'_> {
         }
         let mut rehearsal = self.begin(&mut client).await?;
         self.add_images(&rehearsal).await?;
-        self.rehearse(&mut rehearsal).await?;
+        let replaced = self.rehearse(&mut rehearsal).await?;
         drop(rehearsal);
+        inherit(&mut self.operation.progress.plan, &replaced);
         let change = self.begin(&mut client).await?;
         self.add_images(&change).await?;
-        self.add(warnings);
-        self.advance(Stage::Load);
-        Ok(self.commit(change).await?)
+        self.add_all(warnings);
+        Ok(self.commit(change, Next::Stage(Stage::Load)).await?)
     }
 
     /// The history of teams has selected the backup, but only the backup itself says whose data it has.
@@ -65,12 +65,12 @@ impl Run<'_> {
         (name, created_at): (String, Option<chrono::DateTime<chrono::Utc>>),
     ) -> Step<()> {
         let db = self.worker.client().await?;
-        let is_same = self.restore.progress.source_team.as_ref() == Some(&name)
+        let is_same = self.operation.progress.source_team.as_ref() == Some(&name)
             && store::ownerships::team_created_at(&db, &name).await? == created_at;
         if is_same || self.authorize(&db).await?.is_cluster_admin() {
             return Ok(());
         }
-        let (kind, source) = (self.restore.report.kind, &self.restore.report.source);
+        let (kind, source) = (self.operation.report.kind, &self.operation.report.source);
         Err(Failure::Final(format!(
             "the {kind} {source} belonged to another team at the time of this backup: use another one"
         )))
@@ -79,10 +79,27 @@ impl Run<'_> {
     /// From now on their files are not deleted. If the restore fails, they expire like any image without a release.
     async fn add_images(&self, change: &Change<'_>) -> Step<()> {
         store::artifacts::lock_layers_shared(change).await?;
-        for image in &self.restore.progress.plan.images {
+        for image in &self.operation.progress.plan.images {
             store::artifacts::insert_or_find(change, image.clone()).await?;
         }
         Ok(())
+    }
+}
+
+/// Only the data returns to the backup. Its replacement keeps the server or the size that it has been given since.
+fn inherit(plan: &mut Plan, replaced: &Original) {
+    for database in &mut plan.databases {
+        let old = replaced.databases.iter().find(|it| it.successor == database.key.as_str());
+        database.replaces = old.and_then(|it| it.resource.id.clone());
+    }
+    for (volume, new) in plan.volumes.iter_mut().zip(&replaced.new_volumes) {
+        let size = &mut volume.saved.volume.size;
+        let old = replaced.volumes.iter().filter(|old| super::volumes::displaces(new, old));
+        match old.map(|it| it.size).max() {
+            // Such a volume has no size limit.
+            Some(0) => *size = 0,
+            current => *size = current.unwrap_or(0).max(*size),
+        }
     }
 }
 

@@ -72,7 +72,8 @@ impl Switch<'_> {
                 now,
             ) {
                 Ok((new, next_at)) if count < MAX_SCHEDULES => {
-                    schedules::insert(change, id, &new, false, next_at).await?;
+                    let added = schedules::insert(change, id, &new, false, next_at).await?;
+                    self.original.added_schedules.push(added.id);
                     (count, paused) =
                         (count + 1, paused + usize::from(new.paused != schedule.paused));
                 }

@@ -7,18 +7,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use chrono::SubsecRound as _;
 use controller_api::{
-    App, EventType, NewGroup, OperationMessage, OperationStatus, Resource, RestoreSetting,
-    ScaleRequest, StoppedCopy, Timestamp, USER_META,
+    App, NewGroup, OperationMessage, OperationStatus, Resource, RestoreSetting, ScaleRequest,
+    StoppedCopy, Timestamp, USER_META, Volume,
 };
 use kit_ids::AppId;
 
 use super::scope::Scope;
-use super::{POLL_INTERVAL, Run, Step, warning};
+use super::{Next, POLL_INTERVAL, Run, Step, original, volumes, warning};
 use crate::apps::formations::scaling::{self, Kind};
 use crate::apps::groups::membership;
-use crate::apps::releases::{self, Author};
-use crate::apps::resources::passwords::Replacement;
+use crate::apps::releases::{self, Author, Starter};
+use crate::apps::switch::Replacement;
 use crate::apps::{self, fields, quotas, resources};
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
@@ -26,14 +27,14 @@ use crate::integrations::compose::definition::{self, Start};
 use crate::request::check;
 use crate::state::Controller;
 use crate::store;
-use crate::store::change::{Change, Op};
-use crate::store::compose::{Definition, ServiceState, Settings};
+use crate::store::change::Change;
+use crate::store::compose::{Definition, ServiceState};
 use crate::store::desired::DesiredCounts;
+use crate::store::restores::original::Original;
 use crate::store::restores::plan::{Plan, SavedApp};
 use crate::store::restores::{Stage, Stopped, Switched, Unfinished};
 use crate::store::scale_requests::ScaleOrigin;
-use crate::store::volumes::Name;
-use crate::worker::operation::message;
+use crate::worker::runner::message;
 
 /// How long a job may take to be reported as exited after it was killed.
 pub(super) const STOP_MARGIN: Duration = Duration::from_secs(15);
@@ -54,46 +55,60 @@ impl Run<'_> {
             has_jobs |= store::compose::has_jobs(change.tx(), id).await?;
         }
         if is_busy {
-            return self.wait(change, POLL_INTERVAL).await;
+            return Ok(self.commit(change, Next::Poll(POLL_INTERVAL)).await?);
         }
-        let mut stopped = self.restore.progress.stopped.clone();
+        let mut stopped = self.operation.progress.stopped.clone();
         let timeout = stop(&mut change, &scope, &mut stopped).await?;
-        self.restore.progress.stopped = stopped;
+        self.operation.progress.stopped = stopped;
         if let Some(timeout) = timeout {
             let names = Vec::from_iter(scope.apps.values().map(|app| app.name.as_str()));
             self.note(format!("Stopping {}...", names.join(", ")));
             // The timeout applies once to open requests and once to the process.
-            self.restore.progress.deadline =
+            self.operation.progress.deadline =
                 Some(Timestamp(chrono::Utc::now() + timeout * 2 + STOP_MARGIN));
-            return Ok(self.commit(change).await?);
+            return Ok(self.commit(change, Next::Continue).await?);
         }
         // A job that outlasts the deadline has only the replaced data.
-        if has_jobs && self.restore.progress.deadline.is_some_and(|it| chrono::Utc::now() < it.0) {
-            return self.wait(change, POLL_INTERVAL).await;
+        if has_jobs && self.operation.progress.deadline.is_some_and(|it| chrono::Utc::now() < it.0)
+        {
+            return Ok(self.commit(change, Next::Poll(POLL_INTERVAL)).await?);
         }
-        let mut responding = self.restore.progress.responding.clone().unwrap_or_default();
+        let mut responding = self.operation.progress.responding.clone().unwrap_or_default();
         responding.retain(|(app, _)| scope.apps.contains_key(app));
-        let mut original = Box::pin(self.read_original(&change, &scope)).await?;
-        let stopped = &self.restore.progress.stopped;
-        let (switched, messages) = self.apply(&mut change, &caller, scope, stopped).await?;
-        self.add(messages);
+        let stopped = &self.operation.progress.stopped;
+        let (switched, mut original, messages) =
+            Box::pin(self.apply(&mut change, &caller, scope, stopped)).await?;
+        self.add_all(messages);
         for app in &mut original.apps {
             app.new_release = store::apps::find(change.tx(), app.id.as_str()).await?.release;
         }
-        self.advance(if responding.is_empty() { Stage::Remove } else { Stage::Verify });
-        let progress = &mut self.restore.progress;
-        progress.original = (!responding.is_empty()).then_some(original);
+        let Unfinished { request, report, .. } = &mut self.operation;
+        let has_data = !(original.databases.is_empty() && original.volumes.is_empty());
+        if request.replace && (request.only.is_empty() || has_data) {
+            let kept = chrono::TimeDelta::days(store::volumes::KEPT_DAYS.into());
+            report.undoable_until = Some(Timestamp(chrono::Utc::now().trunc_subsecs(0) + kept));
+        }
+        let next = if responding.is_empty() { Stage::Remove } else { Stage::Verify };
+        let progress = &mut self.operation.progress;
+        progress.original = self.operation.request.replace.then_some(original);
         progress.responding = Some(responding);
         (progress.plan, progress.switched) = (Plan::default(), switched);
-        Ok(self.commit(change).await?)
+        let flow = self.commit(change, Next::Stage(next)).await?;
+        drop(client);
+        for database in self.operation.progress.undone.iter().flat_map(|it| &it.databases) {
+            resources::requests::publish(self.worker, &database.resource).await;
+        }
+        Ok(flow)
     }
 
-    /// Fails if the switch would, as for a quota or a name. The caller rolls the change back.
-    pub(super) async fn rehearse(&self, change: &mut Change<'_>) -> Result<()> {
+    /// Fails if the switch would, as for a quota or a name, and returns what it would replace. The caller rolls the change
+    /// back.
+    pub(super) async fn rehearse(&self, change: &mut Change<'_>) -> Result<Original> {
         let caller = self.authorize(change.tx()).await?;
-        let (scope, mut stopped) = (self.scope(change, &caller).await?, Vec::new());
+        let scope = self.scope(change, &caller).await?;
+        let mut stopped = Vec::new();
         stop(change, &scope, &mut stopped).await?;
-        self.apply(change, &caller, scope, &stopped).await.map(drop)
+        Ok(Box::pin(self.apply(change, &caller, scope, &stopped)).await?.1)
     }
 
     async fn apply(
@@ -102,22 +117,26 @@ impl Run<'_> {
         caller: &Caller,
         scope: Scope,
         stopped: &[Stopped],
-    ) -> Result<(Switched, Vec<OperationMessage>)> {
-        let (controller, restore) = (self.controller(), &self.restore);
-        let (new, messages, switched) = (Vec::new(), Vec::new(), Switched::default());
+    ) -> Result<(Switched, Original, Vec<OperationMessage>)> {
         let mut switch = Switch {
-            controller,
-            restore,
-            replacements: Vec::new(),
+            controller: self.controller(),
+            operation: &self.operation,
             caller,
             stopped,
+            original: self.read_original(change, &scope, stopped).await?,
             scope,
-            new,
-            switched,
-            messages,
+            new: Vec::new(),
+            replacements: Vec::new(),
+            switched: Switched::default(),
+            messages: Vec::new(),
         };
-        Box::pin(switch.run(change)).await?;
-        Ok((switch.switched, switch.messages))
+        match self.operation.progress.undone.clone() {
+            Some(undone) => Box::pin(switch.undo(self, change, undone)).await?,
+            None => Box::pin(switch.run(change)).await?,
+        }
+        switch.switched.replaced = switch.original.database_ids();
+        switch.report_kept(change).await?;
+        Ok((switch.switched, switch.original, switch.messages))
     }
 }
 
@@ -181,7 +200,7 @@ pub(super) fn own_meta(app: &App) -> BTreeMap<String, String> {
 /// The transaction of the switch.
 pub(super) struct Switch<'a> {
     pub(super) controller: &'a Controller,
-    pub(super) restore: &'a Unfinished,
+    pub(super) operation: &'a Unfinished,
     pub(super) caller: &'a Caller,
     pub(super) stopped: &'a [Stopped],
     /// It gains the apps that are created.
@@ -190,21 +209,23 @@ pub(super) struct Switch<'a> {
     pub(super) new: Vec<Option<Resource>>,
     /// What gives the texts of each restored app the credentials of its new databases.
     pub(super) replacements: Vec<(AppId, Replacement)>,
+    /// It gains the data that is replaced.
+    pub(super) original: Original,
     switched: Switched,
     pub(super) messages: Vec<OperationMessage>,
 }
 
 impl<'a> Switch<'a> {
     pub(super) fn plan(&self) -> &'a Plan {
-        &self.restore.progress.plan
+        &self.operation.progress.plan
     }
 
     pub(super) fn author(&self) -> Author {
-        Author::new(self.restore.report.author.clone())
+        Author::new(self.operation.report.author.clone())
     }
 
     pub(super) fn wants(&self, setting: RestoreSetting) -> bool {
-        self.restore.request.with.contains(&setting)
+        self.operation.request.with.contains(&setting)
     }
 
     /// Whether the files of the restored volumes contain a password of the backup's databases.
@@ -214,7 +235,7 @@ impl<'a> Switch<'a> {
 
     /// Whether this is a copy that must run no job, because it could use the original's database.
     pub(super) fn stays_stopped(&self) -> bool {
-        !self.restore.request.replace && self.has_password_file()
+        !self.operation.request.replace && self.has_password_file()
     }
 
     /// Whether the switch has created the app.
@@ -233,8 +254,55 @@ impl<'a> Switch<'a> {
         self.messages.push(warning(text));
     }
 
+    async fn undo(
+        &mut self,
+        run: &Run<'_>,
+        change: &mut Change<'_>,
+        mut undone: Original,
+    ) -> Result<()> {
+        undone.apps.retain(|app| self.scope.apps.contains_key(&app.id));
+        let starter = Starter::Caller(self.caller);
+        let warnings = run.put_back(change, starter, &undone, &mut self.original).await?;
+        self.messages.extend(warnings.iter().map(warning));
+        for (provider, id) in &undone.added_databases {
+            self.warn(format!(
+                "The {provider} database {id} has replaced none, so it is not removed."
+            ));
+        }
+        self.switched.started = original::start_stopped(change, self.stopped, &undone).await?;
+        for Stopped { app: id, memory, .. } in self.stopped {
+            let Some(app) = self.scope.apps.get(id) else { continue };
+            quotas::check_memory(change, id, *memory).await?;
+            let text =
+                format!("Undid the restore of the backup of {}", self.operation.report.from.0);
+            store::activity::notice(change, id, &text).await?;
+            if self.switched.started.contains(id) {
+                self.messages.push(message(format!("Starting {}...", app.name), false, None));
+            }
+        }
+        Ok(())
+    }
+
+    async fn report_kept(&mut self, change: &Change<'_>) -> Result<()> {
+        for (provider, id) in self.original.database_ids() {
+            self.warn(format!(
+                "The replaced {provider} database {id} is kept like a removed one: see `flynn resource removed {provider}`. \
+                 Copies of its URL in apps that it is not attached to stop working."
+            ));
+        }
+        for volume in self.original.volumes.clone() {
+            let id = volume.app.as_ref().ok_or(Error::NotFound)?;
+            let app = store::resources::app_name(change.tx(), id).await?;
+            self.warn(format!(
+                "The replaced volume {} is kept like a removed one: see `flynn -a {app} volume removed`.",
+                volume.label()
+            ));
+        }
+        Ok(())
+    }
+
     async fn run(&mut self, change: &mut Change<'_>) -> Result<()> {
-        let (plan, request) = (self.plan(), &self.restore.request);
+        let (plan, request) = (self.plan(), &self.operation.request);
         let is_whole = request.only.is_empty();
         match (&plan.project, request.replace) {
             (None, false) => Box::pin(self.create_app(change)).await?,
@@ -249,7 +317,14 @@ impl<'a> Switch<'a> {
             let apps = Vec::from_iter(self.scope.apps.keys().cloned());
             store::compose::forget_databases(change, &apps).await?;
         }
-        self.remove_volumes(change).await?;
+        for volume in &plan.volumes {
+            let like = &volume.saved.volume;
+            let app = like.app.as_ref().and_then(|it| self.scope.targets.get(it)).cloned();
+            let new = Volume { id: volume.new.clone(), app, meta: BTreeMap::new(), ..like.clone() };
+            self.original.new_volumes.push(new);
+        }
+        self.original.volumes =
+            volumes::remove_displaced(change, &self.original.new_volumes).await?;
         // The apps that become what they were in the backup. The others only follow the data.
         let mut restored = BTreeMap::new();
         for saved in plan.apps.iter().filter(|_| is_whole || !request.replace) {
@@ -258,7 +333,7 @@ impl<'a> Switch<'a> {
         for (id, app) in self.scope.apps.clone() {
             Box::pin(self.switch_release(change, &app, restored.get(&id).copied())).await?;
         }
-        self.assign_volumes(change).await?;
+        volumes::assign(change, &self.original.new_volumes).await?;
         if request.replace && !is_whole {
             self.check_mounts(change).await?;
         }
@@ -299,7 +374,7 @@ impl<'a> Switch<'a> {
                 keep_stopped(change, &id).await?;
             }
             quotas::check_memory(change, &id, stopped.map_or(Some(0), |it| it.memory)).await?;
-            let text = format!("Restored from the backup of {}", self.restore.report.from.0);
+            let text = format!("Restored from the backup of {}", self.operation.report.from.0);
             store::activity::notice(change, &id, &text).await?;
         }
         if let Some(project) = new_project.filter(|_| is_whole) {
@@ -309,7 +384,7 @@ impl<'a> Switch<'a> {
             self.warn("warning: the restored database has new credentials: put them into each file with `flynn cp`, unless variables override it");
         }
         if !request.replace && !is_whole {
-            let target = &self.restore.report.target;
+            let target = &self.operation.report.target;
             self.messages.push(message(
                 format!("{target} has only the selected data, and is not started."),
                 false,
@@ -321,7 +396,7 @@ impl<'a> Switch<'a> {
 
     /// A process type that responds keeps its jobs, even if it was scaled to zero at the time of the backup.
     fn keep_responding(&self, saved: &SavedApp, stopped: &Stopped, wanted: &mut DesiredCounts) {
-        let responding = self.restore.progress.responding.as_deref().unwrap_or_default();
+        let responding = self.operation.progress.responding.as_deref().unwrap_or_default();
         let responds = |service| responding.iter().any(|it| it.0 == stopped.app && it.1 == service);
         for (name, process) in saved.release.iter().flat_map(|release| &release.processes) {
             let has_jobs = wanted.processes.get(name).is_some_and(|count| *count > 0);
@@ -343,7 +418,7 @@ impl<'a> Switch<'a> {
 
     async fn create_app(&mut self, change: &mut Change<'_>) -> Result<()> {
         let (report, saved) =
-            (&self.restore.report, self.plan().apps.first().ok_or(Error::NotFound)?);
+            (&self.operation.report, self.plan().apps.first().ok_or(Error::NotFound)?);
         check::name_for_app(&report.target)?;
         let (name, team) = (report.target.clone(), report.team.clone());
         let mut app = App { name, team, former_names: Vec::new(), ..saved.app.clone() };
@@ -359,7 +434,7 @@ impl<'a> Switch<'a> {
         change: &mut Change<'_>,
         project: &Definition,
     ) -> Result<()> {
-        let report = &self.restore.report;
+        let report = &self.operation.report;
         let new = NewGroup { name: report.target.clone(), team: report.team.clone() };
         let (_, mut members) =
             definition::create(self.controller, change, self.caller, &new, project).await?;
@@ -371,7 +446,7 @@ impl<'a> Switch<'a> {
     }
 
     async fn start_project(&mut self, change: &mut Change<'_>, project: &Definition) -> Result<()> {
-        let group = store::groups::find(change.tx(), &self.restore.report.target).await?;
+        let group = store::groups::find(change.tx(), &self.operation.report.target).await?;
         // The operation may set the variables and commands of the definitions again.
         let mut project = project.clone();
         let has_routes = !self.withholds_routes(change).await?;
@@ -397,7 +472,7 @@ impl<'a> Switch<'a> {
         }
         let start = Start {
             is_stopped: self.stays_stopped(),
-            origin: format!("the backup of {}", self.restore.report.from.0),
+            origin: format!("the backup of {}", self.operation.report.from.0),
             adds_http_routes: false,
             keeps_routes: self.wants(RestoreSetting::Domains),
             warnings: Vec::new(),
@@ -415,15 +490,9 @@ impl<'a> Switch<'a> {
         change: &mut Change<'_>,
         project: &Definition,
     ) -> Result<()> {
-        let target = self.restore.progress.target.as_deref().unwrap_or_default();
+        let target = self.operation.progress.target.as_deref().unwrap_or_default();
         let group = store::groups::find(change.tx(), target).await?;
-        let current = store::compose::settings(change.tx(), &group.id).await?.unwrap_or_default();
-        let settings = Settings {
-            domains: current.domains,
-            rollback_to: current.rollback_to,
-            ..project.settings.clone()
-        };
-        store::compose::put(change, &group.id, &settings).await?;
+        original::put_project_settings(change, &group.id, &project.settings).await?;
         let mut services = BTreeMap::new();
         for (name, id, state) in store::compose::services(change.tx(), &group.id, false).await? {
             if !project.services.contains_key(&name) {
@@ -473,7 +542,7 @@ impl<'a> Switch<'a> {
             // The first app becomes the owner.
             let mut users = vec![owner.clone()];
             users.extend(old.iter().flat_map(|it| it.apps.clone()));
-            if old.is_none() || self.restore.request.only.is_empty() {
+            if old.is_none() || self.operation.request.only.is_empty() {
                 users.extend(
                     database
                         .resource
@@ -487,58 +556,16 @@ impl<'a> Switch<'a> {
                     resources::link(change, &mut new, user).await?;
                 }
             }
-            self.new.push(Some(new));
-            let Some(old) = old else {
-                quotas::check_new_database(change, &owner).await?;
-                continue;
-            };
-            store::resources::delete(change, &old).await?;
-            store::resources::announce(change, EventType::ResourceDeletion, &old)?;
             let provider = &database.provider;
-            self.warn(format!(
-                "The replaced {provider} database {} is kept like a removed one: see `flynn resource removed {provider}`. \
-                 Copies of its URL in apps that it is not attached to stop working.",
-                old.external_id
-            ));
-            self.switched.replaced.push((provider.clone(), old.external_id));
-        }
-        Ok(())
-    }
-
-    /// Removes the volumes whose names or paths the restored ones take.
-    async fn remove_volumes(&mut self, change: &mut Change<'_>) -> Result<()> {
-        for new in self.plan().volumes.iter().map(|it| &it.saved.volume) {
-            let id = new.app.as_ref().and_then(|it| self.scope.targets.get(it)).cloned();
-            let id = id.ok_or(Error::NotFound)?;
-            let mut current =
-                store::volumes::shared_of(change.tx(), std::slice::from_ref(&id)).await?;
-            current.extend(store::volumes::shared::per_job(change.tx(), &id).await?);
-            current.retain(|it| {
-                (!new.name.is_empty() && it.name == new.name)
-                    || (!new.path.is_empty()
-                        && (&it.job_type, &it.path) == (&new.job_type, &new.path))
-            });
-            for old in current {
-                let name = Name { job_type: old.job_type, path: old.path, name: old.name };
-                let mut until = None;
-                for removed in store::volumes::remove(change, &id, &name).await? {
-                    until = removed.kept_until;
-                    let removed_id = removed.id.as_ref().ok_or(Error::NotFound)?;
-                    change.announce(
-                        Some(&id),
-                        EventType::Volume,
-                        removed_id,
-                        Op::Other,
-                        &removed,
-                    )?;
-                }
-                let app = store::resources::app_name(change.tx(), &id).await?;
-                if let Some(until) = until.map(|it| it.0.format("%Y-%m-%d %H:%M UTC").to_string()) {
-                    self.warn(format!(
-                        "You can restore the replaced volume {name} until {until}: see `flynn -a {app} volume removed`."
-                    ));
-                }
+            if let Some(old) = old {
+                let readers = database.readers.clone();
+                let replaced = original::remove(change, provider, old, &new, readers).await?;
+                self.original.databases.push(replaced);
+            } else {
+                quotas::check_new_database(change, &owner).await?;
+                self.original.added_databases.push((provider.clone(), new.external_id.clone()));
             }
+            self.new.push(Some(new));
         }
         Ok(())
     }
@@ -564,27 +591,6 @@ impl<'a> Switch<'a> {
                     "no current release mounts {saved}: mount it first with `flynn volume add`, or omit --only"
                 )));
             }
-        }
-        Ok(())
-    }
-
-    async fn assign_volumes(&self, change: &mut Change<'_>) -> Result<()> {
-        for volume in &self.plan().volumes {
-            let (like, Some(id)) = (&volume.saved.volume, &volume.new) else { continue };
-            let owner = like.app.as_ref().and_then(|it| self.scope.targets.get(it));
-            let owner = owner.ok_or(Error::NotFound)?;
-            let release = store::apps::find(change.tx(), owner.as_str()).await?.release;
-            let assigned =
-                store::volumes::staged::assign(change, id, (owner, release.as_ref()), like).await?;
-            let lost =
-                || Error::invalid(format!("the restored copy of {} was destroyed", volume.saved));
-            change.announce(
-                Some(owner),
-                EventType::Volume,
-                id,
-                Op::Other,
-                &assigned.ok_or_else(lost)?,
-            )?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use kit_ids::AppId;
 use kit_pg::GenericClient;
 use rollout::{JobPhase, ProbeResult, ProbeVerdict};
 
-use super::{Run, Step, warning};
+use super::{Next, Run, Step, warning};
 use crate::apps::autoscaling::changes;
 use crate::apps::releases;
 use crate::error::{Result, optional};
@@ -40,8 +40,8 @@ impl Run<'_> {
         let results = self.probe_apps(&apps, TIMEOUT).await?;
         let passed = results.into_iter().filter(|(.., result)| result.is_responding());
         let responding = passed.map(|(app, target, _)| (app, target.service)).collect();
-        self.restore.progress.responding = Some(responding);
-        Ok(self.save().await?)
+        self.operation.progress.responding = Some(responding);
+        Ok(self.save(Next::Continue).await?)
     }
 
     /// Starts the jobs of a sleeping app and waits for them, because only they can show that it responds.
@@ -66,10 +66,10 @@ impl Run<'_> {
 
     /// Warns about started apps that do not respond.
     pub(super) async fn warn_of_responses(&mut self) -> Result<()> {
-        let apps = self.restore.progress.switched.started.clone();
+        let apps = self.operation.progress.switched.started.clone();
         for (_, target, result) in self.probe_apps(&apps, WARNING_TIMEOUT).await? {
             if rollout::evaluate_probe(false, result) == ProbeVerdict::Warn {
-                self.add([warning(format!(
+                self.add_all([warning(format!(
                     "warning: {}",
                     probe::warning(&target.service, result)
                 ))]);
@@ -96,7 +96,7 @@ impl Run<'_> {
 
     /// Waits until every service that responded before the switch does so again, and otherwise begins to revert it.
     pub(super) async fn verify(&mut self) -> Step {
-        let responding = self.restore.progress.responding.clone().unwrap_or_default();
+        let responding = self.operation.progress.responding.clone().unwrap_or_default();
         let mut apps = Vec::from_iter(responding.iter().map(|(app, _)| app));
         apps.dedup();
         for app in apps {
@@ -104,14 +104,11 @@ impl Run<'_> {
             let services = Vec::from_iter(services.map(|(_, service)| service.as_str()));
             if let Some(problem) = self.await_responses(app, &services).await? {
                 self.record_problem(app, problem).await?;
-                self.restore.progress.deadline = None;
-                self.advance(Stage::Revert);
-                return Ok(self.save().await?);
+                self.operation.progress.deadline = None;
+                return Ok(self.save(Next::Stage(Stage::Revert)).await?);
             }
         }
-        self.restore.progress.original = None;
-        self.advance(Stage::Remove);
-        Ok(self.save().await?)
+        Ok(self.save(Next::Stage(Stage::Remove)).await?)
     }
 
     /// `None` once the same jobs have responded for the minimum uptime. Exits alone are no failure, because the services
@@ -157,7 +154,7 @@ impl Run<'_> {
         let db = self.worker.client().await?;
         let app = store::apps::find(&db, id.as_str()).await?;
         let release = releases::current_or_empty(&db, &app).await?;
-        let event = self.restore.progress.original.as_ref().map_or(0, |original| original.event);
+        let event = self.operation.progress.original.as_ref().map_or(0, |original| original.event);
         let mut jobs = store::jobs::history(&db, id, &release, event).await?;
         jobs.retain(|job| job.process_type == problem.process_type);
         let mut ages = Ages::new(Instant::now());
@@ -183,8 +180,8 @@ impl Run<'_> {
             "the restored {} job of {} does not work: {cause}",
             problem.process_type, app.name
         );
-        self.restore.progress.error = Some(text);
-        self.restore.report.failed_job = uuid.map(|job| RestoredJob { app: id.clone(), job });
+        self.operation.progress.error = Some(text);
+        self.operation.report.failed_job = uuid.map(|job| RestoredJob { app: id.clone(), job });
         Ok(())
     }
 }

@@ -1,6 +1,7 @@
 //! Starts restores of one app or project from a scheduled backup, and reports on them. The worker carries them out.
 
 pub(crate) mod catalog;
+pub(crate) mod undo;
 
 use std::io::ErrorKind;
 
@@ -84,6 +85,9 @@ pub(crate) async fn start(
         find_target(change.tx(), &caller, &request, period.team.as_deref()).await?;
     let report = Restore {
         failed_job: None,
+        undoes: None,
+        undoable_until: None,
+        undone_by: None,
         id: OperationId::random(),
         kind,
         source,
@@ -93,14 +97,32 @@ pub(crate) async fn start(
         only: request.only.clone(),
         replace: request.replace,
         status: OperationStatus::Running,
-        author: Some(author.name()).filter(|it| !it.is_empty()).unwrap_or_else(|| caller.name()),
+        author: author_name(&author, &caller),
         messages: Vec::new(),
         error: None,
         created_at: Timestamp(chrono::Utc::now()),
         finished_at: None,
     };
-    if let Some((running, same)) = store::restores::running(change.tx(), &report).await? {
-        if same == request && running.team == report.team {
+    let progress = Progress {
+        backup: Some(backup),
+        source: period.id.clone(),
+        source_team: period.team.clone(),
+        target: replaced,
+        ..Progress::default()
+    };
+    let new = Unfinished { request, principal: Principal::new(&caller), report, progress };
+    enqueue(change, new).await
+}
+
+fn author_name(author: &Author, caller: &Caller) -> String {
+    Some(author.name()).filter(|it| !it.is_empty()).unwrap_or_else(|| caller.name())
+}
+
+/// Commits a new restore, unless the same one is running. The change has the lock of `lock_starts`.
+async fn enqueue(change: Change<'_>, new: Unfinished) -> Result<Json<Restore>> {
+    let Unfinished { request, report, progress, .. } = &new;
+    if let Some((running, same)) = store::restores::running(change.tx(), report).await? {
+        if same == *request && running.team == report.team && running.undoes == report.undoes {
             return Ok(Json(running));
         }
         let text = format!("another restore into {} is running: wait for it", report.target);
@@ -112,21 +134,18 @@ pub(crate) async fn start(
         );
         return Err(ApiError::rate_limited(text).with_retry(false).into());
     }
-    let progress = Progress {
-        backup: Some(backup),
-        source: period.id.clone(),
-        source_team: period.team.clone(),
-        target: replaced,
-        ..Progress::default()
-    };
-    let new = Unfinished { request, principal: Principal::new(&caller), report, progress };
     store::restores::insert(&change, &new).await?;
-    let Restore { id, team, target, from, only, replace, .. } = &new.report;
-    queue::add_copy(&change, &Task::Restore { id: id.clone() }, team).await?;
+    let Restore { id, team, target, from, only, replace, .. } = report;
+    let task = match report.undoes {
+        Some(_) => Task::RestoreUndo { id: id.clone() },
+        None => Task::Restore { id: id.clone() },
+    };
+    queue::add_copy(&change, &task, team).await?;
     audit::note("restore", id);
     audit::note("from", from);
     audit::note("target", target);
     audit::note("team", team);
+    progress.source_team.iter().chain([team]).for_each(|team| audit::add_team(team));
     audit::note("only", only);
     audit::note("replace", replace);
     change.commit().await?;
@@ -148,11 +167,15 @@ pub(crate) async fn get(
     caller: Caller,
     Path(id): Path<String>,
 ) -> Result<Json<Restore>> {
+    find(&controller.client().await?, &caller, &id).await.map(Json)
+}
+
+async fn find(db: &impl GenericClient, caller: &Caller, id: &str) -> Result<Restore> {
     let missing = || Error::from(ApiError::object_not_found(format!("restore {id:?} not found")));
     let parsed = id.parse().map_err(|_| missing())?;
-    let found = optional(store::restores::find(&controller.client().await?, &parsed).await)?;
-    let found = found.filter(|(_, team)| is_admin_of(&caller, team.as_deref()));
-    found.map(|(restore, _)| Json(restore)).ok_or_else(missing)
+    let found = optional(store::restores::find(db, &parsed).await)?;
+    let found = found.filter(|(_, team)| is_admin_of(caller, team.as_deref()));
+    found.map(|(restore, _)| restore).ok_or_else(missing)
 }
 
 fn parse_identities(text: Option<&str>) -> Result<Vec<Identity>> {

@@ -1,0 +1,57 @@
+//! Switches an app from its volumes to others, which a restore has loaded or an earlier switch has removed.
+
+use controller_api::{EventType, Volume};
+
+use crate::error::{Error, Result};
+use crate::store;
+use crate::store::change::{Change, Op};
+use crate::store::volumes::Name;
+
+/// Whether `new` takes the name or the path of `old`.
+pub(super) fn displaces(new: &Volume, old: &Volume) -> bool {
+    let has_name = !new.name.is_empty() && old.name == new.name;
+    let has_path = !new.path.is_empty() && (&old.job_type, &old.path) == (&new.job_type, &new.path);
+    new.app == old.app && (has_name || has_path)
+}
+
+/// Removes the volumes that the incoming ones displace, with the usual retention. Returns those that have data, the least
+/// recently used first.
+pub(super) async fn remove_displaced(
+    change: &mut Change<'_>,
+    incoming: &[Volume],
+) -> Result<Vec<Volume>> {
+    let mut kept = Vec::new();
+    for new in incoming {
+        let app = new.app.as_ref().ok_or(Error::NotFound)?;
+        let persistent = store::volumes::persistent(change.tx(), Some(app)).await?;
+        kept.extend(persistent.into_iter().filter(|old| displaces(new, old)));
+        let mut current = store::volumes::shared_of(change.tx(), std::slice::from_ref(app)).await?;
+        current.extend(store::volumes::shared::per_job(change.tx(), app).await?);
+        for old in current.into_iter().filter(|old| displaces(new, old)) {
+            let name = Name { job_type: old.job_type, path: old.path, name: old.name };
+            for removed in store::volumes::remove(change, app, &name).await? {
+                let id = removed.id.as_ref().ok_or(Error::NotFound)?;
+                change.announce(Some(app), EventType::Volume, id, Op::Other, &removed)?;
+            }
+        }
+    }
+    Ok(kept)
+}
+
+/// Gives each volume to its app. In a rehearsal, the volumes that are yet to be loaded have no IDs.
+pub(super) async fn assign(change: &mut Change<'_>, incoming: &[Volume]) -> Result<()> {
+    for volume in incoming {
+        let Some((id, app)) = volume.id.as_ref().zip(volume.app.as_ref()) else { continue };
+        let release = store::apps::find(change.tx(), app.as_str()).await?.release;
+        let assigned =
+            store::volumes::staged::assign(change, id, (app, release.as_ref()), volume).await?;
+        let assigned = assigned.ok_or_else(|| {
+            let label = volume.label();
+            Error::invalid(format!(
+                "the volume {id} with the data for {label} is no longer kept: restore a backup instead"
+            ))
+        })?;
+        change.announce(Some(app), EventType::Volume, id, Op::Other, &assigned)?;
+    }
+    Ok(())
+}
