@@ -15,9 +15,10 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use self::steps::Step::{
-    DeleteAndRestore, EditSecret, Fork, Push, RemoveDatabase, RemoveOld, Rollback, Rotate, Set, Up,
+    BackUp, DeleteAndRestore, EditSecret, Fork, Push, RemoveDatabase, RemoveOld, Restore, Rollback,
+    Rotate, Set, UndoRestore, Up,
 };
-use self::steps::{Kind, Step, Who};
+use self::steps::{Kind, Part, Step, Who};
 use self::world::{Runner, Violation};
 
 const DEFAULT_STEPS: u64 = 8;
@@ -92,7 +93,12 @@ async fn sequences_that_once_lost_data_or_a_secret() {
         RemoveOld(web),
         Up,
         RemoveDatabase,
+        BackUp,
         Rotate(Who::Worker),
+        Restore(web, Part::All),
+        Restore(web, Part::Database),
+        UndoRestore(web),
+        UndoRestore(web),
         DeleteAndRestore,
     ];
     if let Err(violation) = runner.run(&steps).await {

@@ -20,6 +20,14 @@ pub(super) enum Kind {
     Url,
 }
 
+/// What a restore replaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Part {
+    All,
+    Database,
+    Volume,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Up,
@@ -47,6 +55,11 @@ pub(super) enum Step {
     Scale(Who),
     /// The copy of the project or the plain app takes the place of the original.
     ExportAndImport(Who),
+    BackUp,
+    /// `backup restore --replace` of the project or the plain app. It makes a backup first if there is none.
+    Restore(Who, Part),
+    /// Undoes the latest restore that has not been undone.
+    UndoRestore(Who),
 }
 
 /// The sequence depends only on the seed, whatever the version of any library.
@@ -92,6 +105,9 @@ pub(super) fn generate(mut seed: u64, length: u64) -> Vec<Step> {
             Step::Rename(who),
             Step::Scale(who),
             Step::ExportAndImport(who),
+            Step::BackUp,
+            Step::Restore(who, [Part::All, Part::Database, Part::Volume][below(3)]),
+            Step::UndoRestore(who),
         ];
         all[below(all.len())]
     };

@@ -2,7 +2,10 @@
 //!
 //! - every URL of every app reaches the database with all acknowledged writes;
 //! - an app's volumes, its count and the variables that were set by hand change only if the step has said so;
-//! - after `up`, what runs equals the file except for what the plan names, and a second `up` changes nothing.
+//! - after `up`, what runs equals the file except for what the plan names, and a second `up` changes nothing;
+//! - a restore returns to the writes in the backup, and its undo to the writes, volumes and variables before it.
+
+mod restores;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,8 +15,10 @@ use axum::{Json, Router};
 use controller_api::{
     ClientError, ComposePlan, Release, Variable, VolumeClaim, references, write_only,
 };
+use fixture::FakeBackups;
 use serde_json::Value;
 
+use self::restores::Restores;
 use super::steps::{Kind, Step, Who};
 use crate::compose::Setup;
 use crate::invocation::CommandOutput;
@@ -45,6 +50,7 @@ impl From<ClientError> for Violation {
 /// All sequences share one cluster, in which each has names of its own.
 pub(super) struct Runner {
     setup: Setup,
+    backups: FakeBackups,
     names: Cell<u32>,
 }
 
@@ -56,7 +62,8 @@ impl Runner {
             .cluster
             .host
             .extend(Router::new().route("/storage/providers/default/volumes", post(create)));
-        Self { setup, names: Cell::new(0) }
+        let backups = FakeBackups::start(&setup.cluster).await;
+        Self { setup, backups, names: Cell::new(0) }
     }
 
     fn unique(&self, prefix: &str) -> String {
@@ -74,6 +81,7 @@ impl Runner {
             ),
             data: Default::default(),
             replaced: Default::default(),
+            restores: Default::default(),
         };
         let result = Box::pin(world.run(steps)).await;
         for words in [
@@ -102,6 +110,7 @@ struct World<'a> {
     data: [Vec<u8>; 2],
     /// Likewise the IDs of the databases after and before the last fork.
     replaced: [Option<(String, String)>; 2],
+    restores: [Restores; 2],
 }
 
 /// The index in `World::data`.
@@ -317,6 +326,7 @@ volumes: {{{volume}: {{}}}}
                 self.compose("down -v -y", &[]).await?;
                 self.compose("restore", &[]).await?;
                 self.replaced[0] = None;
+                self.restores[0] = Restores::default();
                 return Ok(of_services("count"));
             }
             Step::Sleep => drop(self.on(Who::Web, "scale web --sleep-after 15m").await?),
@@ -326,6 +336,7 @@ volumes: {{{volume}: {{}}}}
                 return Ok(vec![(who, "variable".to_owned()), (who, "mount".to_owned())]);
             }
             Step::Fork(who) => {
+                self.restores[side(who)].has_fork = true;
                 let output =
                     self.on(who, &format!("mysql fork -y {}", self.app(who).await?)).await?;
                 let line = output.err.lines().find(|line| line.starts_with("To return to"));
@@ -388,6 +399,9 @@ volumes: {{{volume}: {{}}}}
                 return one(who, "count");
             }
             Step::ExportAndImport(who) => return self.copy(who).await,
+            Step::BackUp => self.back_up().await,
+            Step::Restore(who, part) => return Box::pin(self.restore(who, part)).await,
+            Step::UndoRestore(who) => return Box::pin(self.undo_restore(who)).await,
         }
         Ok(Vec::new())
     }
@@ -465,6 +479,7 @@ volumes: {{{volume}: {{}}}}
             announced.extend(copied.map(|it| (it, "variable SECRET".to_owned())));
         }
         self.replaced[side(who)] = None;
+        self.restores[side(who)] = Restores::default();
         Ok(announced)
     }
 }
