@@ -166,17 +166,8 @@ fn too_many_conflicts(app: &str) -> Error {
         .hint("try again when they have finished")
 }
 
-/// Edits the app's current release (or an empty one) and deploys the result.
-pub(crate) async fn change(
-    controller: &Controller,
-    app: &str,
-    context: &mut Context<'_>,
-    mut edit: impl FnMut(&mut Release) -> Result<()>,
-) -> Result<ReleaseId> {
-    change_json(controller, app, context, |release| edit(&mut release.value)).await
-}
-
-/// Like [`change`], with access to the members that this client does not know. They are kept by default.
+/// Edits the app's current release (or an empty one) and deploys the result. The members that this client does not know
+/// are kept by default.
 pub(crate) async fn change_json(
     controller: &Controller,
     app: &str,

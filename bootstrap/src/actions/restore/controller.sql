@@ -49,6 +49,13 @@ DO $$ DECLARE continuing uuid[]; BEGIN
             WHERE finished_at IS NULL AND request ->> 'kind' <> 'rotate' AND id <> ALL (continuing)
                 AND NOT (request ->> 'kind' = 'move' AND progress ->> 'stage' IN ('propagate', 'deprovision'));
     END IF;
+    -- It would let this cluster write to the storage of the old one.
+    IF to_regclass('backup_setups') IS NOT NULL THEN
+        UPDATE backup_setups SET finished_at = now(), progress = NULL,
+            report = report || jsonb_build_object('status', 'failed', 'finished_at', now(),
+                'error', 'the cluster was restored from a backup: run the command again')
+            WHERE finished_at IS NULL;
+    END IF;
     IF to_regclass('compose_operations') IS NOT NULL THEN
         UPDATE compose_operations SET finished_at = now(), request = NULL, progress = NULL,
             report = report || jsonb_build_object('status', 'failed', 'finished_at', now(),

@@ -12,7 +12,7 @@ use crate::apps::deployments;
 use crate::apps::releases::changes::deploy;
 use crate::apps::releases::edit::Edit;
 use crate::apps::releases::{self, Author, variable_names};
-use crate::apps::resources::{foreign, passwords};
+use crate::apps::resources::foreign;
 use crate::apps::variables::{self, uses};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -65,7 +65,7 @@ pub(crate) async fn patch(
     let attached = store::resources::of_app(change.tx(), &id).await?;
     warnings.extend(managed_variables::warning(&edit.base, &edit.release, &attached));
     let releases = (&edit.base, &edit.release);
-    for variable in Box::pin(passwords::find_dead(change.tx(), &caller, &id, releases)).await? {
+    for variable in Box::pin(foreign::find_dead(change.tx(), &caller, &id, releases)).await? {
         // `flynn env shared deploy` would otherwise break an app that the rotation has updated.
         if let Some(name) = referred.get(&variable.name) {
             return Err(Error::invalid(format!(

@@ -40,6 +40,7 @@ pub(crate) mod services;
 pub(crate) mod sizes;
 pub(crate) mod status;
 mod team;
+pub(crate) mod switch;
 pub(crate) mod team_move;
 pub(crate) mod variables;
 pub(crate) mod volumes;

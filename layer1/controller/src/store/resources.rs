@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use appliance_api::provider::{LOCALE_VARIABLE, UNNAMED_LOCALE};
 use controller_api::resource_variables::{MIN_GENERATED_LENGTH, password_in};
 use controller_api::{
-    App, DatabaseEngine, EventType, META_SYSTEM_APP, Provider, RemovedResource, Resource,
+    DatabaseEngine, EventType, META_SYSTEM_APP, Provider, RemovedResource, Resource,
 };
 use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::Row;
@@ -337,28 +337,4 @@ pub(crate) async fn is_stored(
     let query = "SELECT 1 FROM resources \
          WHERE provider_id = $1::text::uuid AND external_id = $2 AND deleted_at IS NULL";
     super::exists(db, query, &[&rows::text_of(provider.id.as_ref()), &external_id]).await
-}
-
-/// The users' apps that a resource is attached to, and those that have one of `markers` in a variable of their current
-/// release or of one that is being deployed, each with whether it has. The owner is first, then the attached apps.
-pub(crate) async fn holders(
-    db: &impl Db,
-    resource: &Resource,
-    markers: &[String],
-) -> Result<Vec<(App, bool)>> {
-    let query = "SELECT id::text AS id, has_copy FROM (SELECT id, name, \
-           id IN (SELECT app_id FROM app_resources WHERE resource_id = $1::text::uuid) AS is_attached, \
-           EXISTS (SELECT 1 FROM unnest($2::text[]::uuid[]) AS holder WHERE holder IN (apps.release_id, \
-               (SELECT new_release_id FROM deployments WHERE app_id = apps.id AND finished_at IS NULL))) AS has_copy \
-           FROM apps WHERE deleted_at IS NULL AND meta ->> $3::text IS DISTINCT FROM 'true') AS found \
-         WHERE is_attached OR has_copy \
-         ORDER BY found.id IS DISTINCT FROM (SELECT owner_id FROM resources WHERE resources.id = $1::text::uuid), \
-           NOT is_attached, name";
-    let copies = releases::containing(db, markers).await?;
-    let values = params! { rows::text_of(resource.id.as_ref()), copies, META_SYSTEM_APP };
-    let mut holders = Vec::new();
-    for row in super::query_rows(db, query, values).await? {
-        holders.push((apps::find_any(db, row.try_get("id")?).await?, row.try_get("has_copy")?));
-    }
-    Ok(holders)
 }

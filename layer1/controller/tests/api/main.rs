@@ -4,6 +4,7 @@
 
 mod accounts;
 mod alerts;
+mod any_operations;
 mod app_access;
 mod app_databases;
 mod app_setup;
@@ -14,6 +15,7 @@ mod authorization;
 mod authorize;
 mod autoscaling;
 mod backup;
+mod backup_setups;
 mod bad_input;
 mod build_tokens;
 mod builds;
@@ -77,6 +79,7 @@ mod schedules;
 mod setup;
 mod ssh_keys;
 mod sso;
+mod stages;
 mod streams;
 mod support;
 mod transfer;

@@ -1,4 +1,4 @@
-//! Rollbacks. A database's variables belong to its attachment and not to a release, so a rollback keeps the current
+//! Rollbacks. A database's credentials belong to its attachment and not to a release, so a rollback keeps the current
 //! ones. If that changes the earlier release, a new release is deployed in its place.
 //!
 //! Clients roll back by deploying an earlier release, so this is a step of `POST /apps/A/deploy`. The worker's rollback
@@ -6,12 +6,15 @@
 
 pub(crate) mod preview;
 
+use controller_api::write_only::Values;
 use controller_api::{App, Release, Rollback, managed_variables};
 use kit_http::ApiError;
+use kit_ids::AppId;
 use kit_pg::GenericClient;
 use sha2::{Digest as _, Sha256};
 
 use super::Author;
+use crate::apps::switch::{self, Places};
 use crate::apps::{fields, sizes, volumes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -25,6 +28,8 @@ pub(crate) struct Plan {
     target: Release,
     /// The target, with the current variables of the app's databases if this is a rollback.
     release: Release,
+    /// The write-only values of `release` that get other credentials.
+    values: Values,
     is_rollback: bool,
 }
 
@@ -41,14 +46,14 @@ impl Plan {
             && ((target.app_id == current.app_id && target.number < current.number)
                 || store::deployments::has_completed_since(db, &id, &target).await?);
         let mut release = target.clone();
+        let mut values = Values::new();
         if is_rollback {
             volumes::check_rollback(db, &id, &target).await?;
             super::copied_files::check_rollback(&current, &target)?;
-            let attached = store::resources::of_app(db, &id).await?;
-            release = managed_variables::for_rollback(&target, &current, &attached);
+            Places { release, values, .. } = keep_databases(db, &id, &target, &current).await?;
             super::resolve_references(&mut release)?;
         }
-        Ok(Self { current, target, release, is_rollback })
+        Ok(Self { current, target, release, values, is_rollback })
     }
 
     /// Releases never change, but the attached databases can, and with them the variables of the result.
@@ -80,7 +85,9 @@ impl Plan {
         app: &App,
         author: &Author,
     ) -> Result<Release> {
-        let Self { current, target, release, .. } = self;
+        let Self { current, target, release, values, .. } = self;
+        let places = Places { release, values, ..Places::default() };
+        let release = places.into_release(change, &store::apps::id(app)?, &Values::new()).await?;
         if release == target {
             return Ok(target);
         }
@@ -89,6 +96,23 @@ impl Plan {
         check(change, caller, app, &release, [&target, &current]).await?;
         super::record(change, &store::apps::id(app)?, release, &current).await
     }
+}
+
+/// An earlier release with the current credentials of the app's databases, and those of its write-only values that change.
+pub(crate) async fn keep_databases(
+    db: &impl GenericClient,
+    app: &AppId,
+    target: &Release,
+    current: &Release,
+) -> Result<Places> {
+    let attached = store::resources::of_app(db, app).await?;
+    let kept = managed_variables::for_rollback(target, current, &attached);
+    let mut places = Places::of_release(db, app, kept).await?;
+    let stored = places.values.clone();
+    let now = Places::of_release(db, app, current.clone()).await?;
+    switch::follow_in_rollback(&mut places, target, &now, &attached);
+    places.values.retain(|id, value| stored.get(id) != Some(&*value));
+    Ok(places)
 }
 
 /// Checks only what the variables from `current` add: a deployer may return to a target that today's rules would refuse.

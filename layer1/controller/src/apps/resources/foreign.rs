@@ -1,10 +1,11 @@
-//! Warns when an app's variables are set to a database that is not attached to it.
+//! Warns when an app's variables are set to a database that is not attached to it, or to a former password.
 
-use controller_api::resource_variables::{MIN_GENERATED_LENGTH, password_in};
-use controller_api::{DatabaseEngine, ProcessEnvChange};
+use controller_api::resource_variables::{password_in, passwords};
+use controller_api::{DatabaseEngine, ProcessEnvChange, Release, Role, Variable, write_only};
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
+use crate::apps::switch::{self, Places};
 use crate::error::Result;
 use crate::identity::auth::Caller;
 use crate::store;
@@ -27,8 +28,7 @@ pub(crate) async fn warnings(
     }
     let values = Vec::from_iter(logins.iter().map(|(_, value)| value.as_str()));
     for owned in store::resources::list_mentioned(db, None, &values).await? {
-        let id = DatabaseEngine::ALL.iter().find_map(|engine| engine.id(&owned.resource.env));
-        let Some(id) = id.filter(|id| id.len() >= MIN_GENERATED_LENGTH) else { continue };
+        let Some(id) = switch::id(&owned.resource.env) else { continue };
         let copies = logins.iter().filter(|(_, value)| value.contains(id));
         let names = Vec::from_iter(copies.map(|(name, _)| name.as_str()));
         if names.is_empty() || owned.apps().any(|it| it == app) {
@@ -46,4 +46,35 @@ pub(crate) async fn warnings(
         ));
     }
     Ok(warnings)
+}
+
+/// The variables that get the URL of a database that the caller can see, with another password than its current one.
+/// A shared variable that a rotation has left behind is the usual cause.
+pub(crate) async fn find_dead(
+    db: &impl GenericClient,
+    caller: &Caller,
+    app: &AppId,
+    (old, new): (&Release, &Release),
+) -> Result<Vec<Variable>> {
+    let values = Places::of_release(db, app, new.clone()).await?.values;
+    let filled = write_only::filled(new, &values).unwrap_or_default();
+    let mut urls = Vec::from_iter(Variable::all(&filled));
+    urls.retain(|(it, value)| it.get(new) != it.get(old) && password_in(value).is_some());
+    let mut dead = Vec::new();
+    if urls.is_empty() {
+        return Ok(dead);
+    }
+    let apps = caller.visible(db).await?.ids_with(Role::Deployer);
+    let texts = Vec::from_iter(urls.iter().map(|(_, url)| *url));
+    for owned in store::resources::list_mentioned(db, apps, &texts).await? {
+        let env = &owned.resource.env;
+        let Some(id) = switch::id(env) else { continue };
+        // Only the provider knows the password of the read-only login.
+        let mut valid = passwords([env]);
+        valid.extend(switch::reader_name(env));
+        let is_dead =
+            |url: &str| url.contains(id) && !valid.iter().any(|it| url.contains(it.as_str()));
+        dead.extend(urls.iter().filter(|(_, url)| is_dead(url)).map(|(it, _)| it.clone()));
+    }
+    Ok(dead)
 }

@@ -10,6 +10,7 @@ use controller_api::{
 use kit_http::{ClientError, Json};
 
 use super::rights::Need;
+use super::servers::variables::is_generated;
 use super::{activity, find_of_app, provisioning, refuse_busy};
 use crate::apps::databases;
 use crate::error::{Error, Result};
@@ -43,6 +44,35 @@ pub(crate) async fn urls(
     }
     let read_only = reader.and_then(|login| with_login(url, &login)).map(of_login);
     Ok(Json(ResourceUrls { owner: of_login(url.clone()), read_only }))
+}
+
+/// The password of the database's read-only login, if it has one.
+pub(crate) async fn reader_password(
+    controller: &Controller,
+    resource: &Resource,
+) -> Result<Option<String>> {
+    let provider = provider_of(controller, resource).await?;
+    if !can_have_reader(controller, &provider, resource).await? {
+        return Ok(None);
+    }
+    let login = request(controller, &provider, resource, LoginRequest::GetReadOnly).await?;
+    // It will be put into commands and files, and a team may control its provider.
+    Ok(login.map(|it| it.password).filter(|it| is_generated(it)))
+}
+
+/// Gives a new database a read-only login, if its server supports one.
+pub(crate) async fn add_reader(controller: &Controller, resource: &Resource) -> Result<()> {
+    let provider = provider_of(controller, resource).await?;
+    if can_have_reader(controller, &provider, resource).await? {
+        request(controller, &provider, resource, LoginRequest::AddReadOnly).await?;
+    }
+    Ok(())
+}
+
+async fn provider_of(controller: &Controller, resource: &Resource) -> Result<Provider> {
+    let id = resource.provider.as_ref().ok_or(Error::NotFound)?;
+    let provider = store::providers::find(&controller.client().await?, id.as_str()).await?;
+    super::servers::provider_of(controller, &provider, &resource.external_id).await
 }
 
 /// `PUT /apps/A/resources/:id/read-only-login`

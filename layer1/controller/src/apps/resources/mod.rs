@@ -10,7 +10,6 @@ pub(crate) mod info;
 pub(crate) mod logins;
 pub(crate) mod moves;
 pub(crate) mod operations;
-pub(crate) mod passwords;
 pub(crate) mod providers;
 pub(crate) mod provisioning;
 pub(crate) mod redis;
@@ -523,6 +522,7 @@ async fn find_apps(db: &impl GenericClient, caller: &Caller, names: &[String]) -
             error.if_not_found(Error::field("apps", format!("{name:?} does not exist")))
         })?);
     }
+    audit::add_apps(found.iter().flat_map(|app| &app.id));
     Ok(found)
 }
 

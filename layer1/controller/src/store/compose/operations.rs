@@ -55,7 +55,6 @@ pub(crate) struct Unfinished {
     pub(crate) principal: Principal,
     pub(crate) report: ComposeOperation,
     pub(crate) progress: Progress,
-    pub(crate) canceled_by: Option<String>,
 }
 
 /// What an operation does next.
@@ -78,6 +77,8 @@ pub(crate) enum Stage {
 #[serde(default)]
 pub(crate) struct Progress {
     pub(crate) stage: Stage,
+    /// How often the step has failed.
+    pub(crate) attempts: u32,
     /// The state of each service that the stage has begun with.
     pub(crate) services: BTreeMap<String, Status>,
     pub(crate) artifacts: BTreeMap<String, ArtifactId>,
@@ -152,7 +153,6 @@ pub(crate) async fn insert(
     execute(change.tx(), query, values).await
 }
 
-/// An operation that was canceled during the step does not wait.
 pub(crate) async fn save(
     change: &Change<'_>,
     operation: &Unfinished,
@@ -160,11 +160,11 @@ pub(crate) async fn save(
 ) -> Result<()> {
     let query = "UPDATE compose_operations SET report = $2, progress = $3, \
          request = CASE WHEN $3::jsonb IS NOT NULL THEN request END, \
-         waits_for = CASE WHEN canceled_by IS NOT DISTINCT FROM $5 THEN $4::text[]::uuid[] ELSE '{}' END, \
+         waits_for = $4::text[]::uuid[], \
          finished_at = CASE WHEN $3::jsonb IS NULL THEN now() END WHERE id = $1::text::uuid";
-    let Unfinished { report, progress, canceled_by, .. } = operation;
+    let Unfinished { report, progress, .. } = operation;
     let progress = report.finished_at.is_none().then_some(Json(progress));
-    let values = params! { report.id.as_str(), Json(report), progress, waits_for, canceled_by };
+    let values = params! { report.id.as_str(), Json(report), progress, waits_for };
     execute(change.tx(), query, values).await
 }
 
@@ -183,13 +183,6 @@ pub(crate) async fn delays(
     uncached::all(db, query, params! { deployments, after }, read).await
 }
 
-/// Returns false if the operation has finished.
-pub(crate) async fn cancel(change: &Change<'_>, id: &OperationId, by: &str) -> Result<bool> {
-    let query = "UPDATE compose_operations SET canceled_by = coalesce(canceled_by, $2), waits_for = '{}' \
-         WHERE id = $1::text::uuid AND finished_at IS NULL RETURNING 1";
-    crate::store::exists(change.tx(), query, &[&id.as_str(), &by]).await
-}
-
 /// None if the operation has finished.
 pub(crate) async fn order(db: &impl Db, id: &OperationId) -> Result<Option<Order>> {
     let query =
@@ -198,7 +191,7 @@ pub(crate) async fn order(db: &impl Db, id: &OperationId) -> Result<Option<Order
 }
 
 pub(crate) async fn unfinished(db: &impl Db, id: &OperationId) -> Result<Option<Unfinished>> {
-    let query = "SELECT group_id::text AS group_id, principal, report, progress, canceled_by \
+    let query = "SELECT group_id::text AS group_id, principal, report, progress \
          FROM compose_operations WHERE id = $1::text::uuid AND finished_at IS NULL";
     first(db, query, &[&id.as_str()], |row| {
         Ok(Unfinished {
@@ -206,21 +199,14 @@ pub(crate) async fn unfinished(db: &impl Db, id: &OperationId) -> Result<Option<
             principal: row.try_get::<_, Json<_>>("principal")?.0,
             report: report(row)?,
             progress: rows::json(row, "progress")?,
-            canceled_by: row.try_get("canceled_by")?,
         })
     })
     .await
 }
 
-/// An operation, its team and its project, unless that was deleted.
-pub(crate) async fn find(
-    db: &impl Db,
-    id: &OperationId,
-) -> Result<(ComposeOperation, String, Option<GroupId>)> {
-    let query = "SELECT report, team, group_id::text AS group_id FROM compose_operations WHERE id = $1::text::uuid";
-    let read =
-        |row: &Row| Ok((report(row)?, rows::text(row, "team")?, rows::maybe(row, "group_id")?));
-    one(db, query, &[&id.as_str()], read).await
+pub(crate) async fn find(db: &impl Db, id: &OperationId) -> Result<ComposeOperation> {
+    let query = "SELECT report FROM compose_operations WHERE id = $1::text::uuid";
+    one(db, query, &[&id.as_str()], report).await
 }
 
 pub(crate) async fn latest(db: &impl Db, group: &GroupId) -> Result<Option<ComposeOperation>> {

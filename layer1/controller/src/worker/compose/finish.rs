@@ -37,8 +37,8 @@ impl Run<'_> {
     }
 
     pub(super) async fn finish(&mut self, change: &Change<'_>, members: &Members) -> Result<Next> {
-        match self.order.action {
-            _ if self.operation.report.error.is_some() || self.order.target.partial.is_some() => {}
+        match self.input.action {
+            _ if self.operation.report.error.is_some() || self.input.target.partial.is_some() => {}
             ComposeAction::Up | ComposeAction::Rollback => {
                 self.add_revision(change, members).await?
             }
@@ -56,7 +56,7 @@ impl Run<'_> {
         store::compose::deleted::discard(change, &group).await?;
         store::compose::put(change, &group, &settings).await?;
         let artifacts = self.operation.progress.artifacts.clone();
-        let target = Target { artifacts, ..self.order.target.clone() };
+        let target = Target { artifacts, ..self.input.target.clone() };
         let current =
             store::compose::revisions(db, &group).await?.first().map_or(0, |it| it.number);
         if store::compose::revision(db, &group, current).await?.is_some_and(|it| it == target) {
@@ -84,8 +84,8 @@ impl Run<'_> {
     }
 
     fn description(&self, is_first: bool) -> String {
-        let (origin, changed) = (&self.order.origin, &self.operation.progress.changed);
-        if self.order.action == ComposeAction::Rollback {
+        let (origin, changed) = (&self.input.origin, &self.operation.progress.changed);
+        if self.input.action == ComposeAction::Rollback {
             return format!("Roll back to {origin}");
         }
         let mut text = if is_first { "Create" } else { "Update" }.to_owned();
@@ -103,14 +103,14 @@ impl Run<'_> {
         let caller = self.caller(change.tx()).await?;
         let is_admin = caller.rights.role_on_team(&group.team) >= Some(Role::Admin);
         // The revisions and a template's passwords are data too, so a deployer's `down` keeps them.
-        if !is_admin && self.order.delete.is_empty() {
+        if !is_admin && self.input.delete.is_empty() {
             return Ok(());
         }
         store::compose::delete(change, &group.id).await?;
         if is_admin && group.members.is_empty() {
             groups::delete(change, &caller, &group).await?;
         }
-        self.note("", "Deleted the project");
+        self.note_step("", "Deleted the project");
         Ok(())
     }
 }

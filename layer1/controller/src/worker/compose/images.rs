@@ -4,7 +4,7 @@ use compose_plan::{Service, Source};
 use controller_api::{Artifact, ArtifactSource, ComposeStep, Role};
 use kit_ids::ArtifactId;
 
-use super::{Next, Run, wait_or_advance};
+use super::{Next, Run};
 use crate::error::{Error, Result, optional};
 use crate::integrations::builds::artifact::{self, Progress};
 use crate::integrations::compose::bases::{self, Bases};
@@ -22,20 +22,20 @@ impl Run<'_> {
         change: &Change<'_>,
         members: &mut Members,
     ) -> Result<Next> {
-        let desired = &self.order.target.desired;
+        let desired = &self.input.target.desired;
         let mut waits_for = Vec::new();
         let mut earlier = Vec::<(&Source, &String)>::new();
         for (name, service) in desired.build_order() {
-            if !self.order.target.includes(name) {
+            if !self.input.target.includes(name) {
                 continue;
             }
-            self.service.clone_from(name);
+            self.subject.clone_from(name);
             let source = image_source(service);
             let twin = earlier.iter().find(|it| *it.0 == service.source).map(|(_, name)| *name);
             earlier.push((&service.source, name));
             let status = self.status(name);
             let images = &self.operation.progress.artifacts;
-            let bases = match bases::resolve(&self.order.target, members, service, images) {
+            let bases = match bases::resolve(&self.input.target, members, service, images) {
                 Ok(Some(bases)) => bases,
                 Err(cause) if matches!(status, None | Some(Status::Building(_))) => {
                     self.fail(name, &cause);
@@ -44,7 +44,7 @@ impl Run<'_> {
                 Ok(None) | Err(_) => continue,
             };
             let artifact = if let Some(Status::Building(id)) = status {
-                if self.operation.canceled_by.is_some() {
+                if self.canceled_by.is_some() {
                     artifact::cancel(change, &id).await?;
                     continue;
                 }
@@ -78,7 +78,7 @@ impl Run<'_> {
             self.set_image(change, member, Image { source, bases, artifact }).await?;
             return Ok(Next::Continue);
         }
-        Ok(wait_or_advance(waits_for))
+        Ok(self.wait_or_advance(waits_for))
     }
 
     async fn known_image(
@@ -89,9 +89,9 @@ impl Run<'_> {
         source: &ArtifactSource,
         bases: &Bases,
     ) -> Result<Option<ArtifactId>> {
-        match self.order.target.artifacts.get(name) {
+        match self.input.target.artifacts.get(name) {
             Some(of_revision) => Ok(Some(of_revision.clone())),
-            None if self.order.pull => Ok(None),
+            None if self.input.pull => Ok(None),
             None => existing_image(change.tx(), members, name, source, bases).await,
         }
     }
@@ -113,9 +113,9 @@ impl Run<'_> {
             ArtifactSource::Context { .. } => "Building the image".to_owned(),
         };
         let (requester, auth) =
-            (self.operation.principal.clone(), self.order.registry_auth.clone());
+            (self.operation.principal.clone(), self.input.registry_auth.clone());
         let build = artifact::queue(change, &member.app, requester, source, bases, auth).await?;
-        self.add(ComposeStep {
+        self.add_step(ComposeStep {
             service: member.name.clone(),
             text,
             app: Some(member.id.clone()),

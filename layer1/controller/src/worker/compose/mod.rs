@@ -12,10 +12,9 @@
 //! | delete | deletes the services that the request names |
 //! | finish | records the revision |
 //!
-//! Each step reads the operation and the project from the database, and commits its change together with its progress
-//! under the worker's claim. It compares the target with what exists, so another operation with the same target
-//! continues where a failed one has stopped. After an error or a cancellation nothing more is started, and the operation
-//! finishes when what it has started has. While it waits, it holds no claim.
+//! Each step compares the target with what exists, so another operation with the same target continues where a failed
+//! one has stopped. After an error or a cancellation nothing more is started, and the operation finishes when what it
+//! has started has.
 
 mod finish;
 mod images;
@@ -24,97 +23,89 @@ mod restoring;
 mod services;
 mod setup;
 
-use std::time::Duration;
-
-use controller_api::{ComposeAction, ComposeStep, OperationStatus, Timestamp};
-use kit_http::ErrorCode;
+use controller_api::{ComposeAction, ComposeStep, OperationMessage};
 use kit_ids::{GroupId, OperationId};
-use kit_pg::{Client, GenericClient};
-use tracing::Instrument as _;
+use kit_pg::GenericClient;
 
-use super::Worker;
-use crate::apps::releases::Author;
+use super::runner::{self, Cancel, Definition, Fields, Operation, Step, stage, truncated};
 use crate::error::{Error, Result};
-use crate::identity::auth::Caller;
 use crate::integrations::compose::project::{self, Members};
-use crate::state::Controller;
 use crate::store::change::Change;
-use crate::store::compose::operations::{self, Failure, Order, Stage, Status, Unfinished};
-use crate::store::queue::Claim;
+pub(super) use crate::store::compose::operations::Unfinished;
+use crate::store::compose::operations::{self, Failure, Order, Stage, Status};
+use crate::store::delegation::Principal;
 
-/// How often a step is repeated while something is unavailable. The pauses add up to four minutes.
-const RETRIES: i32 = 8;
 const MAX_STEPS: usize = 1000;
-/// The characters that are kept of a step's text or a cause.
-const MAX_TEXT: usize = 2000;
 
-/// What follows a step's commit.
-enum Next {
-    Continue,
-    /// The stage has nothing more to do.
-    Advance,
-    /// The task is due again when one of these builds, deployments, runs or resource operations has finished.
-    Wait(Vec<String>),
-    Poll(Duration),
-    Finish,
-}
+type Run<'a> = runner::Run<'a, Unfinished>;
+type Next = runner::Next<Stage>;
 
-pub(super) async fn perform(worker: &Worker, claim: &Claim, id: &OperationId) -> Result<()> {
-    let order = operations::order(&worker.client().await?, id).await?;
-    while let Some(order) = &order
-        && let Some(mut run) = Run::load(worker, claim, order, id).await?
-    {
-        let span = tracing::info_span!("compose", project = run.operation.report.project, %id);
-        let has_task = match Box::pin(run.step()).instrument(span).await {
-            Ok(has_task) => has_task,
-            Err(Error::Api(error))
-                if error.code == ErrorCode::ServiceUnavailable && claim.failures < RETRIES =>
-            {
-                return Err(error.into());
-            }
-            // What the failed step has not committed is discarded.
-            Err(error) => match Run::load(worker, claim, order, id).await? {
-                Some(mut fresh) => fresh.record(&run.service, error).await?,
-                None => break,
-            },
+impl Operation for Unfinished {
+    const KIND: &'static str = "compose";
+    type Stage = Stage;
+    type Input = Order;
+
+    fn stage(&self) -> Definition<Self> {
+        let (name, cancel) = match self.progress.stage {
+            Stage::Apps => ("apps", Cancel::InAction),
+            Stage::Images => ("images", Cancel::InAction),
+            Stage::Stop => ("stop", Cancel::InAction),
+            Stage::Databases => ("databases", Cancel::InAction),
+            Stage::Names => ("names", Cancel::InAction),
+            Stage::Services => ("services", Cancel::InAction),
+            Stage::Routes => ("routes", Cancel::InAction),
+            Stage::Delete => ("delete", Cancel::InAction),
+            Stage::Finish => ("finish", Cancel::TooLate),
         };
-        if !has_task {
-            return Ok(());
+        Definition { name, ..stage!(reconcile, record_error, cancel) }
+    }
+
+    fn enter(&mut self, stage: Stage) {
+        self.progress.stage = stage;
+    }
+
+    async fn input(db: &impl GenericClient, id: &OperationId) -> Result<Option<Order>> {
+        operations::order(db, id).await
+    }
+
+    async fn load(db: &impl GenericClient, id: &OperationId) -> Result<Option<Self>> {
+        operations::unfinished(db, id).await
+    }
+
+    async fn save(&self, change: &Change<'_>, waits_for: &[String]) -> Result<()> {
+        operations::save(change, self, waits_for).await
+    }
+
+    fn add(&mut self, OperationMessage { text, is_warning, .. }: OperationMessage) {
+        let step = ComposeStep { text, is_warning, ..ComposeStep::default() };
+        if self.report.steps.len() < MAX_STEPS && !self.report.steps.contains(&step) {
+            self.report.steps.push(step);
         }
     }
-    super::finish::abandon(claim, &mut worker.client().await?).await.map(drop)
-}
 
-/// One step of an operation.
-struct Run<'a> {
-    worker: &'a Worker,
-    claim: &'a Claim,
-    order: &'a Order,
-    operation: Unfinished,
-    /// The service that the step is changing, for its error.
-    service: String,
-}
-
-impl<'a> Run<'a> {
-    /// None if the operation has finished.
-    async fn load(
-        worker: &'a Worker,
-        claim: &'a Claim,
-        order: &'a Order,
-        id: &OperationId,
-    ) -> Result<Option<Self>> {
-        let operation = operations::unfinished(&worker.client().await?, id).await?;
-        Ok(operation.map(|operation| Self {
-            worker,
-            claim,
-            order,
-            operation,
-            service: String::new(),
-        }))
+    /// The stage `finish` describes it.
+    fn error(&self) -> Option<String> {
+        let first = self.progress.errors.first().map(|failure| failure.cause.clone());
+        self.report.error.clone().or(first)
     }
 
-    /// Returns whether the worker still has the task.
-    async fn step(&mut self) -> Result<bool> {
+    fn author(&self) -> (&Principal, &str) {
+        (&self.principal, &self.report.author)
+    }
+
+    fn fields(&mut self) -> Fields<'_> {
+        let Self { report, progress, .. } = self;
+        Fields {
+            attempts: &mut progress.attempts,
+            status: &mut report.status,
+            error: &mut report.error,
+            finished_at: &mut report.finished_at,
+        }
+    }
+}
+
+impl Run<'_> {
+    async fn reconcile(&mut self) -> Step {
         let stage = self.operation.progress.stage;
         let mut removed = None;
         // These call providers and hosts, for which no transaction may wait.
@@ -137,7 +128,7 @@ impl<'a> Run<'a> {
             Stage::Apps | Stage::Stop | Stage::Names | Stage::Routes | Stage::Delete
                 if self.is_ending() =>
             {
-                Next::Advance
+                self.advance()
             }
             Stage::Apps => self.create_apps(&mut change, members).await?,
             Stage::Images => self.get_images(&change, members).await?,
@@ -154,103 +145,54 @@ impl<'a> Run<'a> {
             Stage::Delete => self.note_deletions(members),
             Stage::Finish => self.finish(&change, members).await?,
         };
-        self.commit(change, next).await
+        Ok(self.commit(change, next).await?)
     }
 
-    /// Records a step's error. A second one finishes the operation without waiting for what it has started.
-    async fn record(&mut self, service: &str, error: Error) -> Result<bool> {
-        let error = error.if_not_found(Error::invalid(
-            "the project or one of its apps was deleted, or is no longer visible to the operation's author",
-        ));
-        tracing::warn!(operation = %self.operation.report.id, service, ?error, "a step of a compose operation failed");
-        let mut client = self.worker.client().await?;
-        let change = self.begin(&mut client).await?;
+    /// A second error ends the stage without waiting for what it has started.
+    fn record_error(&mut self, cause: &str) -> Next {
         let was_ending = self.is_ending();
         let progress = &mut self.operation.progress;
-        progress.errors.push(failure(service, error.message()));
-        progress.services.remove(service);
-        let next = match progress.stage {
-            Stage::Finish => {
-                self.operation.report.error = Some(truncated(error.message()));
-                Next::Finish
-            }
-            _ if was_ending => Next::Advance,
-            Stage::Apps
-            | Stage::Images
-            | Stage::Stop
-            | Stage::Databases
-            | Stage::Names
-            | Stage::Services
-            | Stage::Routes
-            | Stage::Delete => Next::Continue,
-        };
-        self.commit(change, next).await
-    }
-
-    /// Begins a transaction that fails if another worker has taken over.
-    async fn begin<'c>(&self, client: &'c mut Client) -> Result<Change<'c>> {
-        let change = Change::begin(client).await?;
-        self.claim.lock(&change).await?;
-        Ok(change)
-    }
-
-    async fn commit(&mut self, change: Change<'_>, next: Next) -> Result<bool> {
-        let (mut waits_for, has_task) =
-            (Vec::new(), matches!(next, Next::Continue | Next::Advance));
-        match next {
-            Next::Continue => {}
-            Next::Advance => self.advance(),
-            Next::Wait(ids) => {
-                waits_for = ids;
-                self.claim.postpone(&change, Duration::ZERO).await?;
-            }
-            Next::Poll(pause) => self.claim.postpone(&change, pause).await?,
-            Next::Finish => {
-                let report = &mut self.operation.report;
-                report.status = match report.error {
-                    Some(_) => OperationStatus::Failed,
-                    None => OperationStatus::Complete,
-                };
-                report.finished_at = Some(Timestamp(chrono::Utc::now()));
-                self.claim.finish(&change).await?;
-            }
+        progress.errors.push(failure(&self.subject, cause));
+        progress.services.remove(&self.subject);
+        if progress.stage == Stage::Finish {
+            self.operation.report.error = Some(cause.to_owned());
+            return Next::Finish;
         }
-        operations::save(&change, &self.operation, &waits_for).await?;
-        change.commit().await?;
-        Ok(has_task)
+        if was_ending { self.advance() } else { Next::Continue }
     }
 
-    fn advance(&mut self) {
+    /// Waits for these, or else ends the stage.
+    fn wait_or_advance(&mut self, ids: Vec<String>) -> Next {
+        if ids.is_empty() { self.advance() } else { Next::Wait(ids) }
+    }
+
+    fn advance(&mut self) -> Next {
         let progress = &mut self.operation.progress;
         for status in std::mem::take(&mut progress.services).into_values() {
             if let Status::Failed { failure, .. } = status {
                 progress.errors.push(failure);
             }
         }
-        if let Some(name) = &self.operation.canceled_by {
-            progress.errors.insert(0, failure("", &format!("canceled by {name}")));
+        if let Some(name) = &self.canceled_by {
+            progress.errors.insert(0, failure("", &crate::store::cancellations::cause(name)));
         }
-        progress.stage = match progress.stage {
+        Next::Stage(match progress.stage {
             _ if !progress.errors.is_empty() => Stage::Finish,
             Stage::Apps => Stage::Images,
-            Stage::Images if self.order.target.is_images_only() => Stage::Finish,
+            Stage::Images if self.input.target.is_images_only() => Stage::Finish,
             Stage::Images => Stage::Stop,
-            Stage::Stop if self.order.action == ComposeAction::Down => Stage::Delete,
+            Stage::Stop if self.input.action == ComposeAction::Down => Stage::Delete,
             Stage::Stop => Stage::Databases,
             Stage::Databases => Stage::Names,
             Stage::Names => Stage::Services,
             Stage::Services => Stage::Routes,
             Stage::Routes => Stage::Delete,
             Stage::Delete | Stage::Finish => Stage::Finish,
-        };
+        })
     }
 
     fn is_ending(&self) -> bool {
-        self.operation.canceled_by.is_some() || !self.operation.progress.errors.is_empty()
-    }
-
-    fn controller(&self) -> &'a Controller {
-        &self.worker.0.controller
+        self.canceled_by.is_some() || !self.operation.progress.errors.is_empty()
     }
 
     fn group(&self) -> Result<GroupId> {
@@ -264,18 +206,6 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The author with the current rights, which every change checks again.
-    async fn caller(&self, db: &impl GenericClient) -> Result<Caller> {
-        let principal = &self.operation.principal;
-        principal.caller(db).await?.ok_or_else(|| {
-            Error::invalid(format!("the credentials of {} are no longer valid", principal.name))
-        })
-    }
-
-    fn author(&self) -> Author {
-        Author::new(self.operation.report.author.clone())
-    }
-
     fn status(&self, service: &str) -> Option<Status> {
         self.operation.progress.services.get(service).cloned()
     }
@@ -285,20 +215,20 @@ impl<'a> Run<'a> {
     }
 
     fn fail(&mut self, service: &str, cause: &str) {
-        self.note(service, format!("Failed: {cause}"));
+        self.note_step(service, format!("Failed: {cause}"));
         self.set_status(service, Status::Failed { failure: failure(service, cause), done: None });
     }
 
     /// Reports a change of a service.
-    fn note(&mut self, service: &str, text: impl Into<String>) {
-        self.add(ComposeStep {
+    fn note_step(&mut self, service: &str, text: impl Into<String>) {
+        self.add_step(ComposeStep {
             service: service.to_owned(),
             text: text.into(),
             ..Default::default()
         });
     }
 
-    fn add(&mut self, step: ComposeStep) {
+    fn add_step(&mut self, step: ComposeStep) {
         let steps = &mut self.operation.report.steps;
         if steps.len() < MAX_STEPS {
             steps.push(ComposeStep { text: truncated(&step.text), ..step });
@@ -306,16 +236,6 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Waits for these, or else ends the stage.
-fn wait_or_advance(ids: Vec<String>) -> Next {
-    if ids.is_empty() { Next::Advance } else { Next::Wait(ids) }
-}
-
 fn failure(service: &str, cause: &str) -> Failure {
     Failure { service: service.to_owned(), cause: truncated(cause), job: None }
-}
-
-/// PostgreSQL cannot store NUL.
-fn truncated(text: &str) -> String {
-    text.chars().filter(|letter| *letter != '\0').take(MAX_TEXT).collect()
 }

@@ -28,7 +28,7 @@ impl Run<'_> {
         members: &mut Members,
     ) -> Result<Next> {
         let mut unfinished = Vec::new();
-        for (name, member) in outside(&self.order.target, members) {
+        for (name, member) in outside(&self.input.target, members) {
             match self.status(name) {
                 Some(Status::Stopping { until }) => {
                     let has_jobs = store::compose::has_jobs(change.tx(), &member.id).await?;
@@ -38,7 +38,7 @@ impl Run<'_> {
                     }
                     let text = if has_jobs { "Its jobs have not exited yet" } else { "Stopped" };
                     let (service, text) = (name.clone(), text.to_owned());
-                    self.add(ComposeStep {
+                    self.add_step(ComposeStep {
                         service,
                         text,
                         is_warning: has_jobs,
@@ -60,13 +60,13 @@ impl Run<'_> {
         let any = waiting.first().filter(|_| waiting.len() == unfinished.len());
         let Some(next) = waiting.iter().find(|it| !is_needed(&it.name)).or(any) else {
             return Ok(if unfinished.is_empty() {
-                Next::Advance
+                self.advance()
             } else {
                 Next::Poll(POLL_INTERVAL)
             });
         };
-        self.service.clone_from(&next.name);
-        self.stop(change, members.get_mut(&self.service.clone()).ok_or(Error::NotFound)?).await
+        self.subject.clone_from(&next.name);
+        self.stop(change, members.get_mut(&self.subject.clone()).ok_or(Error::NotFound)?).await
     }
 
     async fn stop(&mut self, change: &mut Change<'_>, member: &mut Member) -> Result<Next> {
@@ -78,16 +78,21 @@ impl Run<'_> {
         let timeout = scaling::stop_all(change, &member.id).await?;
         let state = &mut member.state;
         state.is_stale |= state.kind == ComposeServiceKind::Job;
-        if self.order.action != ComposeAction::Down
-            && !self.order.target.desired.databases.contains_key(&member.name)
+        if self.input.action != ComposeAction::Down
+            && !self.input.target.desired.databases.contains_key(&member.name)
             && !std::mem::replace(&mut state.is_orphan, true)
         {
             self.operation.progress.changed.insert(member.name.clone());
-            if !self.order.delete.contains(&member.name) {
+            if !self.input.delete.contains(&member.name) {
                 let text =
                     format!("It has left the project. The app {} and its data are kept", app.name);
                 let service = member.name.clone();
-                self.add(ComposeStep { service, text, is_warning: true, ..ComposeStep::default() });
+                self.add_step(ComposeStep {
+                    service,
+                    text,
+                    is_warning: true,
+                    ..ComposeStep::default()
+                });
             }
         }
         member.save(change).await?;
@@ -105,20 +110,20 @@ impl Run<'_> {
         let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
         let members = self.members(change.tx()).await?;
-        let Some(member) = self.order.delete.iter().find_map(|name| members.get(name)) else {
+        let Some(member) = self.input.delete.iter().find_map(|name| members.get(name)) else {
             return Ok(());
         };
-        self.service.clone_from(&member.name);
+        self.subject.clone_from(&member.name);
         let caller = self.caller(change.tx()).await?;
-        deletion::check(change.tx(), &caller, &members, self.order, member).await?;
-        if self.order.action == ComposeAction::Down
-            && members.keys().all(|name| self.order.delete.contains(name))
+        deletion::check(change.tx(), &caller, &members, self.input, member).await?;
+        if self.input.action == ComposeAction::Down
+            && members.keys().all(|name| self.input.delete.contains(name))
         {
             let project = (&self.operation.report.id, &member.group);
             let saved = Box::pin(deleted::save(self.controller(), &change, project, &members));
             let warnings = saved.await?;
             for step in warnings {
-                self.add(step);
+                self.add_step(step);
             }
         }
         // A database outlives its app while it is attached to others.
@@ -137,13 +142,13 @@ impl Run<'_> {
 
     pub(super) fn note_deletions(&mut self, members: &Members) -> Next {
         let (remaining, deleted): (Vec<_>, Vec<_>) =
-            self.order.delete.iter().partition(|name| members.contains_key(*name));
+            self.input.delete.iter().partition(|name| members.contains_key(*name));
         for name in deleted {
             if self.status(name).is_none() {
-                self.note(name, "Deleted");
+                self.note_step(name, "Deleted");
                 self.set_status(name, Status::Done);
             }
         }
-        if remaining.is_empty() { Next::Advance } else { Next::Continue }
+        if remaining.is_empty() { self.advance() } else { Next::Continue }
     }
 }

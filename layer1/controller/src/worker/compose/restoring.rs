@@ -70,7 +70,7 @@ impl Run<'_> {
                 match operation.status {
                     OperationStatus::Running => return Ok(Some(Next::Wait(vec![id.to_string()]))),
                     OperationStatus::Complete => {
-                        self.note(
+                        self.note_step(
                             &member.name,
                             format!("Restored a {} database", operation.provider),
                         );
@@ -89,10 +89,10 @@ impl Run<'_> {
             return Ok(None);
         }
         if let Some(removed) = removed {
-            self.service.clone_from(&removed.service);
+            self.subject.clone_from(&removed.service);
             self.restore_database(change, members, removed).await?;
         } else if let Some(member) = members.values_mut().find(|it| it.state.restoring.is_some()) {
-            self.service.clone_from(&member.name);
+            self.subject.clone_from(&member.name);
             self.attach_restored(change, member).await?;
         } else {
             return Ok(None);
@@ -125,7 +125,7 @@ impl Run<'_> {
             member.save(change).await?;
         }
         let text = format!("Its {} database was destroyed, and cannot be restored", provider.name);
-        self.add(ComposeStep { service, text, is_warning: true, ..ComposeStep::default() });
+        self.add_step(ComposeStep { service, text, is_warning: true, ..ComposeStep::default() });
         Ok(())
     }
 

@@ -14,7 +14,7 @@ use controller_api::{
 };
 use kit_ids::DeploymentId;
 
-use super::{Next, Run, failure, wait_or_advance};
+use super::{Next, Run, failure};
 use crate::apps::releases::copied_files;
 use crate::apps::{deployments, quotas, resources, volumes};
 use crate::error::{Error, Result};
@@ -38,12 +38,12 @@ impl Run<'_> {
         change: &mut Change<'_>,
         members: &mut Members,
     ) -> Result<Next> {
-        let (desired, mut waits_for) = (&self.order.target.desired, BTreeMap::new());
+        let (desired, mut waits_for) = (&self.input.target.desired, BTreeMap::new());
         for (name, service) in in_order(desired) {
-            if !self.order.target.includes(name) {
+            if !self.input.target.includes(name) {
                 continue;
             }
-            self.service.clone_from(name);
+            self.subject.clone_from(name);
             let waiting = match self.status(name) {
                 None if !self.is_ending() && self.is_ready(service) => {
                     self.start(change, members, name, service).await?
@@ -69,10 +69,10 @@ impl Run<'_> {
         for (event, deployment, reason) in operations::delays(change.tx(), &ids, after).await? {
             self.operation.progress.last_delay = event;
             if let Some(name) = waits_for.get(&deployment) {
-                self.note(name, format!("Waiting: {reason}"));
+                self.note_step(name, format!("Waiting: {reason}"));
             }
         }
-        Ok(wait_or_advance(ids))
+        Ok(self.wait_or_advance(ids))
     }
 
     fn is_ready(&self, service: &Service) -> bool {
@@ -80,7 +80,7 @@ impl Run<'_> {
             Some(Status::Done) => true,
             Some(Status::Failed { .. }) => !dependency.required,
             Some(_) => false,
-            None => !self.order.target.touches(name),
+            None => !self.input.target.touches(name),
         })
     }
 
@@ -99,7 +99,7 @@ impl Run<'_> {
         });
         let names = Vec::from_iter(failed.map(|(name, _)| name.clone()));
         for name in &names {
-            self.note(name, "Trying again, because other services have started since");
+            self.note_step(name, "Trying again, because other services have started since");
             self.operation.progress.services.remove(name);
             self.operation.progress.retried.insert(name.clone());
         }
@@ -122,12 +122,12 @@ impl Run<'_> {
         if store::deployments::is_running(change, &member.app).await? {
             return Ok(None);
         }
-        let (desired, member) = (&self.order.target.desired, &members[name]);
+        let (desired, member) = (&self.input.target.desired, &members[name]);
         let artifact = self.operation.progress.artifacts.get(name).ok_or(Error::NotFound)?;
         let difference =
-            Difference::new(change.tx(), (members, member), (self.order, service), Some(artifact))
+            Difference::new(change.tx(), (members, member), (self.input, service), Some(artifact))
                 .await?;
-        let is_one_off = self.order.target.is_one_off(name);
+        let is_one_off = self.input.target.is_one_off(name);
         if is_one_off && !difference.needs_release {
             self.set_status(name, Status::Done);
             return Ok(None);
@@ -152,23 +152,33 @@ impl Run<'_> {
                     "The job copies these undeployed files into volumes that the running service uses: {paths}"
                 );
                 let service = name.to_owned();
-                self.add(ComposeStep { service, text, is_warning: true, ..ComposeStep::default() });
+                self.add_step(ComposeStep {
+                    service,
+                    text,
+                    is_warning: true,
+                    ..ComposeStep::default()
+                });
             }
             let text =
                 format!("Created {} for one-off jobs, without deploying it", release.label());
             let service = name.to_owned();
-            self.add(ComposeStep { service, text, release: release.id, ..ComposeStep::default() });
+            self.add_step(ComposeStep {
+                service,
+                text,
+                release: release.id,
+                ..ComposeStep::default()
+            });
             self.set_status(name, Status::Done);
             return Ok(None);
         }
-        if self.order.action == ComposeAction::Rollback || self.order.overwrite {
+        if self.input.action == ComposeAction::Rollback || self.input.overwrite {
             volumes::check_rollback(change.tx(), &member.id, &release).await?;
         }
         let deployment = deploy(change, &caller, member, &release, difference.jobs).await?;
         store::compose::forget_exits(change, &member.id).await?;
         let has_new_release = difference.needs_release;
         if !service.once {
-            self.note(
+            self.note_step(
                 name,
                 match (has_new_release, difference.jobs) {
                     (true, _) => format!("Deploying {}", release.label()),
@@ -190,21 +200,26 @@ impl Run<'_> {
         id: &DeploymentId,
         (done, has_new_release): (usize, bool),
     ) -> Waiting {
-        let name = &self.service.clone();
+        let name = &self.subject.clone();
         let (deployment, progress) = store::deployments::find(change.tx(), id).await?;
         if deployment.finished_at.is_none() {
-            if self.operation.canceled_by.is_some() && progress.failure.is_none() {
+            if self.canceled_by.is_some() && progress.failure.is_none() {
                 store::deployments::set_failure(change, id, "the deployment was canceled").await?;
             }
             return Ok(Some(id.to_string()));
         }
         if deployment.status == Some(DeploymentStatus::Complete) {
             if !service.once {
-                self.note(name, "Deployed");
+                self.note_step(name, "Deployed");
             }
             for text in deployment.warnings {
                 let service = name.clone();
-                self.add(ComposeStep { service, text, is_warning: true, ..ComposeStep::default() });
+                self.add_step(ComposeStep {
+                    service,
+                    text,
+                    is_warning: true,
+                    ..ComposeStep::default()
+                });
             }
             self.complete(change, members, name, service, has_new_release).await?;
             return Ok(None);
@@ -212,7 +227,7 @@ impl Run<'_> {
         let cause = progress.failure.unwrap_or_else(|| "the deployment failed".to_owned());
         let release = deployment.new_release.ok_or(Error::NotFound)?;
         let job = store::compose::last_job(change.tx(), &release).await?;
-        self.note(name, format!("Failed: {cause}"));
+        self.note_step(name, format!("Failed: {cause}"));
         let failure = Failure { job, ..failure(name, &cause) };
         self.set_status(name, Status::Failed { failure, done: Some(done) });
         Ok(None)
@@ -228,7 +243,7 @@ impl Run<'_> {
         has_new_release: bool,
     ) -> Result<()> {
         let (desired, member) =
-            (&self.order.target.desired, members.get(name).ok_or(Error::NotFound)?);
+            (&self.input.target.desired, members.get(name).ok_or(Error::NotFound)?);
         for database in databases::dropped(members, member, service) {
             resources::unlink(change, database.clone(), &member.id).await?;
         }
@@ -246,11 +261,11 @@ impl Run<'_> {
             operation: operation.unwrap_or_else(|| self.operation.report.id.clone()),
         });
         // An older migration may not understand the data, so a rollback repeats no job.
-        let may_run = service.once && (is_first || self.order.action == ComposeAction::Up);
+        let may_run = service.once && (is_first || self.input.action == ComposeAction::Up);
         member.state.is_stale = may_run && (has_new_release || member.state.is_stale);
         member.save(change).await?;
         self.set_status(name, Status::Done);
-        if member.state.is_stale && !self.is_ending() && !self.order.target.only_prepares(name) {
+        if member.state.is_stale && !self.is_ending() && !self.input.target.only_prepares(name) {
             self.caller(change.tx()).await?.require(&member.app, Role::Deployer)?;
             let job = NewJob {
                 release: member.app.release.clone(),
@@ -260,7 +275,7 @@ impl Run<'_> {
                 ..NewJob::default()
             };
             let run = deployments::queue_run(change, &member.id, name, job).await?;
-            self.note(name, "Running once");
+            self.note_step(name, "Running once");
             self.operation.progress.changed.insert(name.to_owned());
             self.set_status(name, Status::Running(run));
         }
@@ -275,7 +290,7 @@ impl Run<'_> {
         name: &str,
         is_first: bool,
     ) -> Result<()> {
-        for (other, service) in &self.order.target.desired.services {
+        for (other, service) in &self.input.target.desired.services {
             let dependency = service.depends_on.get(name);
             if dependency.is_some_and(|it| it.restart || is_first && service.once)
                 && let Some(member) = members.get_mut(other)
@@ -297,7 +312,7 @@ impl Run<'_> {
         let member = members.get_mut(name).ok_or(Error::NotFound)?;
         let (run, _) = store::runs::find(change.tx(), &member.id, &id).await?;
         if !run.state.is_finished() {
-            if self.operation.canceled_by.is_some() {
+            if self.canceled_by.is_some() {
                 store::runs::cancel(change, &id).await?;
             }
             return Ok(Some(id));
@@ -305,13 +320,13 @@ impl Run<'_> {
         let (service, app) = (name.to_owned(), Some(member.id.clone()));
         let step = ComposeStep { service, app, run: Some(id), ..ComposeStep::default() };
         if run.state == RunState::Succeeded {
-            self.add(ComposeStep { text: "Completed".to_owned(), ..step });
+            self.add_step(ComposeStep { text: "Completed".to_owned(), ..step });
             self.set_status(name, Status::Done);
             member.state.is_stale = false;
             member.save(change).await?;
         } else {
             let cause = run.error.unwrap_or_else(|| run.state.to_string());
-            self.add(ComposeStep { text: format!("Failed: {cause}"), ..step });
+            self.add_step(ComposeStep { text: format!("Failed: {cause}"), ..step });
             let failure = Failure { job: run.job, ..failure(name, &cause) };
             self.set_status(name, Status::Failed { failure, done: None });
         }

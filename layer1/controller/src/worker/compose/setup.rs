@@ -2,7 +2,7 @@
 
 use controller_api::{ComposeStep, OperationKind, OperationRequest, OperationStatus};
 
-use super::{Next, Run, wait_or_advance};
+use super::{Next, Run};
 use crate::apps::resources::operations;
 use crate::error::{Error, Result};
 use crate::integrations::compose::project::Members;
@@ -18,18 +18,18 @@ impl Run<'_> {
         change: &mut Change<'_>,
         members: &mut Members,
     ) -> Result<Next> {
-        let (caller, desired) = (self.caller(change.tx()).await?, &self.order.target.desired);
+        let (caller, desired) = (self.caller(change.tx()).await?, &self.input.target.desired);
         let group = store::groups::lock(change, &self.group()?).await?;
         for name in members::names(desired) {
-            self.service.clone_from(name);
+            self.subject.clone_from(name);
             let project = (&group, &mut *members);
             if members::ensure(change, &caller, project, desired, name).await? {
                 let app = &members.get(name).ok_or(Error::NotFound)?.app.name;
-                self.note(name, format!("Created the app {app}"));
+                self.note_step(name, format!("Created the app {app}"));
                 return Ok(Next::Continue);
             }
         }
-        Ok(Next::Advance)
+        Ok(self.advance())
     }
 
     /// Each database is an operation on a resource of the service's app.
@@ -39,8 +39,8 @@ impl Run<'_> {
         members: &mut Members,
     ) -> Result<Next> {
         let mut waits_for = Vec::new();
-        for (name, database) in &self.order.target.desired.databases {
-            self.service.clone_from(name);
+        for (name, database) in &self.input.target.desired.databases {
+            self.subject.clone_from(name);
             let (status, member) = (self.status(name), members.get(name));
             if let Some(Status::Provisioning(id)) = status {
                 let app = &member.ok_or(Error::NotFound)?.id;
@@ -57,14 +57,14 @@ impl Run<'_> {
                         databases::record(change, member, created).await?;
                         for message in operation.messages.into_iter().filter(|it| it.is_warning) {
                             let (service, text) = (name.clone(), message.text);
-                            self.add(ComposeStep {
+                            self.add_step(ComposeStep {
                                 service,
                                 text,
                                 is_warning: true,
                                 ..Default::default()
                             });
                         }
-                        self.note(name, format!("Created a {} database", database.provider));
+                        self.note_step(name, format!("Created a {} database", database.provider));
                         self.set_status(name, Status::Done);
                     }
                 }
@@ -80,7 +80,7 @@ impl Run<'_> {
                     databases::record(change, member, database).await?;
                 } else {
                     if let Some(loss) =
-                        databases::loss(members, member).filter(|_| !self.order.allow_detach)
+                        databases::loss(members, member).filter(|_| !self.input.allow_detach)
                     {
                         return Err(Error::invalid(format!("the plan has changed: {loss}")));
                     }
@@ -97,14 +97,14 @@ impl Run<'_> {
                     let queued =
                         operations::queue(change, &caller, &self.author(), &member.app, request)
                             .await?;
-                    self.note(name, format!("Creating a {} database", database.provider));
+                    self.note_step(name, format!("Creating a {} database", database.provider));
                     self.operation.progress.changed.insert(name.clone());
                     self.set_status(name, Status::Provisioning(queued.id));
                     return Ok(Next::Continue);
                 }
             }
         }
-        Ok(wait_or_advance(waits_for))
+        Ok(self.wait_or_advance(waits_for))
     }
 
     /// New routes are added before the deployments, because a service may call another one's public URL when it starts.
@@ -113,12 +113,12 @@ impl Run<'_> {
         change: &mut Change<'_>,
         members: &mut Members,
     ) -> Result<Next> {
-        let (caller, target) = (self.caller(change.tx()).await?, &self.order.target);
+        let (caller, target) = (self.caller(change.tx()).await?, &self.input.target);
         let controller = self.controller();
         self.lock_project(change, members).await?;
         for only_remove in [true, false] {
             for member in members.values_mut().filter(|it| target.touches(&it.name)) {
-                self.service.clone_from(&member.name);
+                self.subject.clone_from(&member.name);
                 members::set_names(
                     controller,
                     change,
@@ -140,7 +140,7 @@ impl Run<'_> {
                 Err(_) => change.roll_back_to(savepoint).await?,
             }
         }
-        Ok(Next::Advance)
+        Ok(self.advance())
     }
 
     /// One transaction changes all routes, so a domain that moves between services is always served.
@@ -151,14 +151,14 @@ impl Run<'_> {
     ) -> Result<Next> {
         let caller = self.caller(change.tx()).await?;
         self.lock_project(change, members).await?;
-        for mut route in routes::changes(change.tx(), members, &self.order.target).await? {
-            self.service.clone_from(&route.service);
+        for mut route in routes::changes(change.tx(), members, &self.input.target).await? {
+            self.subject.clone_from(&route.service);
             let context = format!("cannot change the route {}", route.label());
             let applied = route.apply(self.controller(), change, &caller, members).await;
             applied.map_err(|error| error.within(&context))?;
             self.note_route(&route);
         }
-        Ok(Next::Advance)
+        Ok(self.advance())
     }
 
     /// Takes the locks of a change to several apps, in the order of all other changes.
@@ -177,7 +177,7 @@ impl Run<'_> {
             Action::Update => "Updated",
             Action::Remove | Action::Move => "Removed",
         };
-        self.note(&route.service, format!("{verb} the route {}", route.label()));
+        self.note_step(&route.service, format!("{verb} the route {}", route.label()));
         self.operation.progress.changed.insert(route.service.clone());
     }
 }

@@ -8,6 +8,7 @@ use kit_pg::GenericClient;
 use super::{Failure, Next, Run, Step, edits, message};
 use crate::apps::releases::edit::{Edit, Edited};
 use crate::apps::resources::{self, operations};
+use crate::apps::switch::{self, Places};
 use crate::error::Result;
 use crate::identity::auth::Caller;
 use crate::store;
@@ -15,13 +16,16 @@ use crate::store::change::Change;
 use crate::store::operations::Stage;
 
 /// How far a deployment has come.
-pub(super) enum Rollout {
+pub(in crate::worker) enum Rollout {
     Running,
     Complete(Box<Deployment>),
     Failed(String),
 }
 
-pub(super) async fn rollout(db: &impl GenericClient, id: &DeploymentId) -> Result<Rollout> {
+pub(in crate::worker) async fn rollout(
+    db: &impl GenericClient,
+    id: &DeploymentId,
+) -> Result<Rollout> {
     let (deployment, progress) = store::deployments::find(db, id).await?;
     Ok(match deployment.status {
         _ if deployment.finished_at.is_none() => Rollout::Running,
@@ -35,12 +39,27 @@ pub(super) async fn rollout(db: &impl GenericClient, id: &DeploymentId) -> Resul
 
 impl Run<'_> {
     pub(super) async fn deploy(&mut self) -> Step {
+        if self.operation.progress.deployment.is_none() {
+            Box::pin(self.find_readers()).await?;
+        }
         let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
         let next = match self.operation.progress.deployment.clone() {
             None => self.start_deployment(&mut change).await?,
             Some(id) => match rollout(change.tx(), &id).await? {
-                Rollout::Running => Next::Wait(vec![id]),
+                Rollout::Running => {
+                    if let Some(name) = &self.canceled_by {
+                        // The worker holds this lock when it completes a deployment.
+                        store::apps::lock(&change, &self.operation.report.app).await?;
+                        store::deployments::set_failure(
+                            &change,
+                            &id,
+                            &store::cancellations::cause(name),
+                        )
+                        .await?;
+                    }
+                    Next::wait([id])
+                }
                 Rollout::Failed(cause) => return Err(Failure::Final(cause)),
                 Rollout::Complete(deployment) => {
                     if let Some(sentence) = deployment.requests.and_then(|it| it.sentence()) {
@@ -79,7 +98,7 @@ impl Run<'_> {
         let app = self.operation.report.app.clone();
         let mut edit = match self.edit(change, &app).await? {
             Ok(edit) => edit,
-            Err(running) => return Ok(Next::Wait(running)),
+            Err(running) => return Ok(Next::wait(running)),
         };
         let (caller, _) = self.authorize(change.tx()).await?;
         let mut resource = self.resource(change.tx()).await?.resource;
@@ -92,10 +111,14 @@ impl Run<'_> {
                     unset.join(", ")
                 ));
             }
-            if edits::refers_to(&edit.release, &self.operation.report.provider, &resource) {
+            let places = Places::of_app(change.tx(), &app, edit.release.clone()).await?;
+            let left =
+                switch::names(&places.containing(&switch::markers(&resource.env))).join(", ");
+            // A removal ends with a search in all apps.
+            if !left.is_empty() && self.operation.report.kind == OperationKind::Detach {
+                let name = &edit.app.name;
                 self.defer_warning(format!(
-                    "{} still has a variable with the resource's credentials.",
-                    edit.app.name
+                    "{name} still has the resource's credentials, in {left}."
                 ));
             }
         } else {
@@ -103,7 +126,7 @@ impl Run<'_> {
                 resources::link(change, &mut resource, &app).await?;
                 self.operation.progress.has_attached = true;
             }
-            self.set_variables(change.tx(), &caller, &mut edit, &resource, &attached).await?;
+            Box::pin(self.set_variables(change, &caller, &mut edit, &resource, &attached)).await?;
         }
         if !edit.is_changed() {
             return self.complete(change).await;
@@ -128,26 +151,27 @@ impl Run<'_> {
 
     async fn set_variables(
         &mut self,
-        db: &impl GenericClient,
+        change: &Change<'_>,
         caller: &Caller,
         edit: &mut Edit,
         resource: &Resource,
         attached: &[Resource],
     ) -> Result<()> {
-        let (request, provider) = (self.operation.request.clone(), self.provider(db).await?);
+        let db = change.tx();
+        let request = self.operation.request.clone();
+        let provider = self.provider(db).await?;
         let release = &mut edit.release;
         operations::check_name(&edit.app, &release.env, &request)?;
         let old = operations::replaced(db, &provider, &release.env, &request).await?;
         let is_copy = matches!(request.kind, OperationKind::Fork | OperationKind::Recover);
-        let old_variables = match &old {
-            Some(old) => Some(old.env.clone()),
-            None if is_copy && request.name.is_none() => {
-                edits::unrecorded(&release.env, &provider.name, resource)
+        let unrecorded = edits::unrecorded(&release.env, &provider.name, resource);
+        let unrecorded = unrecorded.filter(|_| is_copy && request.name.is_none());
+        self.operation.progress.before =
+            old.clone().or(unrecorded.map(|env| Resource { env, ..Resource::default() }));
+        if let Some(switch) = self.database_switch(db).await? {
+            for text in switch.edit_release(change, &self.operation.report.app, release).await? {
+                self.defer_warning(text);
             }
-            None => None,
-        };
-        if let Some(old) = &old_variables {
-            edits::switch(release, &provider.name, old, &resource.env);
         }
         if release.env == edit.base.env {
             let note = edits::attach(release, (&provider.name, resource), request.name, attached);
@@ -157,20 +181,7 @@ impl Run<'_> {
         let urls = variables::url_variables(&release.env, resource);
         self.operation.report.variables = urls.into_iter().map(str::to_owned).collect();
         let Some(old) = old else { return Ok(()) };
-        let following = Box::pin(self.plan_switch(db, caller, (&edit.app, &old))).await?;
-        for (user, has_copy) in
-            store::resources::holders(db, &old, &edits::markers(&provider.name, &old)).await?
-        {
-            let follows = user.id.as_ref().is_some_and(|id| following.contains(id));
-            if has_copy && !follows && user.id != edit.app.id && caller.role_on(&user).is_some() {
-                let text = format!(
-                    "{} still uses the old database. Change its variables before you remove it.",
-                    user.name
-                );
-                self.operation.progress.messages.push(message(text, true, user.id.as_ref()));
-            }
-        }
-        Ok(())
+        Box::pin(self.plan_switch(db, caller, (&edit.app, &old))).await
     }
 
     /// The app's current release has the new variables.
@@ -192,6 +203,7 @@ impl Run<'_> {
             | OperationKind::Recover
             | OperationKind::Move => {}
         }
+        self.complete_switch(change, &self.operation.report.app.clone()).await?;
         Box::pin(self.switch_project(change)).await
     }
 

@@ -8,22 +8,6 @@ fn environments(release: &mut Release) -> impl Iterator<Item = &mut Vars> {
     std::iter::once(&mut release.env).chain(of_processes)
 }
 
-/// Generated values of a resource, by which copies of its URL are found.
-pub(in crate::worker) fn markers(provider: &str, resource: &Resource) -> Vec<String> {
-    let engine = DatabaseEngine::find(provider);
-    let id = engine.as_ref().and_then(|engine| engine.id(&resource.env));
-    let passwords = resource.env.values().filter_map(|url| variables::password_in(url));
-    let markers = id.into_iter().chain(passwords);
-    markers.filter(|it| it.len() >= variables::MIN_GENERATED_LENGTH).map(str::to_owned).collect()
-}
-
-pub(in crate::worker) fn refers_to(release: &Release, provider: &str, resource: &Resource) -> bool {
-    let (markers, of_processes) = (markers(provider, resource), release.processes.values());
-    std::iter::once(&release.env)
-        .chain(of_processes.map(|process| &process.env))
-        .any(|env| markers.iter().any(|marker| variables::refer_to(env, marker)))
-}
-
 /// Adds a resource's variables without displacing the app's `others`. Returns what users need to know about it, and
 /// whether that is a warning.
 pub(in crate::worker) fn attach(
@@ -74,30 +58,6 @@ pub(super) fn revert(release: &mut Release, before: &Release, after: &Release) {
     for (name, process) in &mut release.processes {
         if let Some((before, after)) = before.processes.get(name).zip(after.processes.get(name)) {
             restore(&mut process.env, &before.env, &after.env);
-        }
-    }
-}
-
-/// Makes the variables that refer to one database refer to another, even if they have an earlier password.
-pub(in crate::worker) fn switch(release: &mut Release, provider: &str, old: &Vars, new: &Vars) {
-    let mut old = old.clone();
-    // The old password must never be written into a variable, because the app may not be entitled to it.
-    if let Some(engine) = DatabaseEngine::find(provider)
-        && let Some(password) = new.get(engine.password_variable)
-    {
-        let mut changed = old.clone();
-        changed.insert(engine.password_variable.to_owned(), password.clone());
-        rotate(release, provider, &old, &changed);
-        old = engine.with_password(&old, &old, &changed);
-    }
-    environments(release).for_each(|env| variables::replace_copies(env, &old, new));
-}
-
-pub(super) fn rotate(release: &mut Release, provider: &str, old: &Vars, new: &Vars) {
-    for env in environments(release) {
-        match DatabaseEngine::find(provider) {
-            Some(engine) => *env = engine.with_password(env, old, new),
-            None => variables::replace_copies(env, old, new),
         }
     }
 }

@@ -17,18 +17,19 @@ use kit_units::Bytes;
 use tokio::time::Instant;
 
 use super::call::{CallError, Effect};
-use super::{Failure, Next, PERSISTENT_RETRIES, RETRIES, Run, Step, message};
+use super::{
+    Cancel, Definition, Failure, Next, PERSISTENT_RETRIES, RETRIES, Run, Step, Unfinished,
+};
 use crate::apps::databases;
-use crate::apps::resources::moves::{self, Relocation};
 use crate::apps::resources::provisioning::{self, Data};
 use crate::apps::resources::relay::{self, Endpoint};
 use crate::apps::resources::servers::size::Size;
 use crate::apps::resources::servers::{self, Placement};
-use crate::apps::resources::{copies, is_unsupported, logins};
+use crate::apps::resources::{is_unsupported, logins, moves};
 use crate::error::{Error, Result};
 use crate::store;
-use crate::store::change::Change;
-use crate::store::operations::{Move, Stage, Target};
+use crate::store::operations::{Move, Progress, Stage, Target};
+use crate::worker::runner::stage;
 
 /// The estimate of the pause. docs/benchmarks.md has the measurements.
 const BASE_PAUSE_SECONDS: u64 = 10;
@@ -129,61 +130,52 @@ fn server_title(name: Option<&str>) -> String {
     name.map_or_else(|| "the shared server".to_owned(), |name| format!("server {name}"))
 }
 
+/// After the switch, which ends the stage `copy`, a move only goes forward.
+pub(super) fn definition(progress: &Progress) -> Definition<Unfinished> {
+    match progress.stage {
+        // A move has neither of the last two.
+        Stage::Provision | Stage::Deploy | Stage::Rotate => {
+            stage!(plan_move, end_incomplete, Cancel::Undo)
+        }
+        Stage::Copy => stage!(copy_and_switch, start_undo, Cancel::Undo),
+        Stage::Open => stage!(open_target, leave_target_locked, Cancel::TooLate),
+        Stage::Propagate => stage!(propagate, leave_apps, Cancel::TooLate),
+        Stage::Deprovision => stage!(retire_source, leave_source, Cancel::TooLate),
+        Stage::Undo => stage!(undo_move, end_undo_of_move, Cancel::TooLate),
+    }
+}
+
 impl Run<'_> {
     pub(super) fn is_move(&self) -> bool {
         self.operation.report.kind == controller_api::OperationKind::Move
     }
 
-    pub(super) async fn move_step(&mut self) -> Step {
-        match self.operation.progress.stage {
-            Stage::Provision => self.plan_move().await,
-            Stage::Copy => self.copy_and_switch().await,
-            Stage::Open => self.open_target().await,
-            Stage::Propagate if self.operation.progress.has_unsettled_copies => {
-                self.relocate_copies().await
-            }
-            Stage::Propagate => Box::pin(self.propagate()).await,
-            Stage::Deprovision => self.retire_source().await,
-            Stage::Undo => self.undo_move().await,
-            Stage::Deploy | Stage::Rotate => Err(Error::NotFound.into()),
-        }
+    fn leave_target_locked(&mut self, cause: &str) -> Next {
+        self.warn("The database was moved, but refuses logins until you rotate its password.");
+        self.operation.progress.error = Some(cause.to_owned());
+        Next::Stage(Stage::Propagate)
     }
 
-    /// What follows a stage that has failed for good. After the switch, the move only goes forward.
-    pub(super) fn give_up_move(&mut self, cause: &str) -> Next {
-        let (warning, next) = match self.operation.progress.stage {
-            Stage::Provision | Stage::Deploy | Stage::Rotate => (None, Next::Finish),
-            Stage::Copy => (None, Next::Stage(Stage::Undo)),
-            Stage::Open => (
-                Some("The database was moved, but refuses logins until you rotate its password."),
-                Next::Stage(Stage::Propagate),
-            ),
-            Stage::Propagate => (
-                Some("The database was moved, but apps may still have its old variables."),
-                Next::Stage(Stage::Deprovision),
-            ),
-            Stage::Deprovision => {
-                self.warn(format!("The old copy is locked, but will not expire: {cause}"));
-                return Next::Finish;
+    fn leave_apps(&mut self, cause: &str) -> Next {
+        self.warn("The database was moved, but apps may still have its old variables.");
+        self.operation.progress.error.get_or_insert_with(|| cause.to_owned());
+        Next::Stage(Stage::Deprovision)
+    }
+
+    fn leave_source(&mut self, cause: &str) -> Next {
+        self.warn(format!("The old copy is locked, but will not expire: {cause}"));
+        Next::Finish
+    }
+
+    fn end_undo_of_move(&mut self, cause: &str) -> Next {
+        let plan = self.operation.progress.moving.as_ref();
+        self.warn(match plan.is_some_and(|plan| plan.locked_at.is_some()) {
+            true => format!("The database may still be locked: {cause}. Run the move again."),
+            false => {
+                format!("An incomplete copy stays on the other server until the next move: {cause}")
             }
-            Stage::Undo => {
-                let plan = self.operation.progress.moving.as_ref();
-                self.warn(match plan.is_some_and(|plan| plan.locked_at.is_some()) {
-                    true => {
-                        format!("The database may still be locked: {cause}. Run the move again.")
-                    }
-                    false => format!(
-                        "An incomplete copy stays on the other server until the next move: {cause}"
-                    ),
-                });
-                return Next::Finish;
-            }
-        };
-        if let Some(warning) = warning {
-            self.warn(warning);
-        }
-        self.operation.progress.error.get_or_insert_with(|| super::truncated(cause));
-        next
+        });
+        Next::Finish
     }
 
     fn plan(&self) -> Result<Move> {
@@ -216,17 +208,6 @@ impl Run<'_> {
 
     async fn current(&self) -> Result<Resource> {
         Ok(self.resource(&self.worker.client().await?).await?.resource)
-    }
-
-    pub(super) fn relocation(&self) -> Result<Relocation> {
-        let (plan, before) = (self.plan()?, self.operation.progress.before.clone());
-        let (source, target) = (plan.source.as_deref(), plan.target.as_deref());
-        Relocation::new(
-            &self.operation.report.provider,
-            before.ok_or(Error::NotFound)?,
-            source,
-            target,
-        )
     }
 
     /// Chooses and starts the target, and checks what can be known without a pause.
@@ -398,10 +379,14 @@ impl Run<'_> {
 
     /// Stores the resource's new server, and selects the apps that follow it.
     async fn switch(&mut self) -> Result<super::Flow> {
-        let (mut client, relocation) = (self.worker.client().await?, self.relocation()?);
+        let Move { source, target, .. } = self.plan()?;
+        let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
         let resource = self.resource(change.tx()).await?.resource;
-        let resource = Resource { env: relocation.variables(), ..resource };
+        let before = self.operation.progress.before.as_ref().ok_or(Error::NotFound)?;
+        let provider = &self.operation.report.provider;
+        let env = moves::variables(provider, before, source.as_deref(), target.as_deref())?;
+        let resource = Resource { env, ..resource };
         let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
         store::resources::update_env(&change, &id, &resource).await?;
         store::resources::announce(&mut change, EventType::Resource, &resource)?;
@@ -409,7 +394,8 @@ impl Run<'_> {
         let apps = resource.apps.into_iter();
         self.operation.progress.targets =
             apps.map(|app| Target { app, deployment: None, failure: None }).collect();
-        self.operation.progress.has_unsettled_copies = relocation.changes_host();
+        // Between the servers of teams, a database keeps its host name.
+        self.operation.progress.has_unsettled_copies = source.is_some() != target.is_some();
         self.commit(change, Next::Stage(Stage::Open)).await
     }
 
@@ -432,44 +418,6 @@ impl Run<'_> {
             server_title(plan.target.as_deref())
         ));
         Ok(self.save(Next::Stage(Stage::Propagate)).await?)
-    }
-
-    /// A failure of the search does not keep the attached apps from following.
-    async fn relocate_copies(&mut self) -> Step {
-        let mut client = self.worker.client().await?;
-        let change = self.begin(&mut client).await?;
-        self.operation.progress.has_unsettled_copies = false;
-        let targets = self.operation.progress.targets.clone();
-        let cause = match self.update_urls(&change).await.map_err(Failure::from) {
-            Ok(()) => return Ok(self.commit(change, Next::Continue).await?),
-            Err(Failure::Final(cause)) => cause,
-            Err(temporary @ Failure::Temporary(..)) => return Err(temporary),
-        };
-        drop(change);
-        drop(client);
-        self.operation.progress.targets = targets;
-        self.warn(format!("Only attached apps get the new host name: {cause}"));
-        Ok(self.save(Next::Continue).await?)
-    }
-
-    /// Unlike a new password, a new host name gives nobody access, so the request need not name the copies.
-    async fn update_urls(&mut self, change: &Change<'_>) -> Result<()> {
-        let caller = self.operation.principal.caller(change.tx()).await?;
-        let (resource, urls) = (self.resource(change.tx()).await?, self.relocation()?.of_urls());
-        let mut all = copies::find(change.tx(), caller.as_ref(), &resource.resource).await?;
-        // An app is locked before its team's variables.
-        all.sort_by_key(|found| found.app.is_none());
-        for found in all {
-            if found.holder.updatable {
-                self.update_copies(change, &urls, &found).await?;
-            } else if found.is_visible && found.app.is_some() {
-                let text = format!("The old host name is still in {}.", found.holder);
-                self.add(message(text, true, found.app.as_ref()));
-            } else {
-                self.warn("Apps or teams that you cannot change still have the old host name.");
-            }
-        }
-        Ok(())
     }
 
     /// The source becomes a removed database, which its provider deletes after the retention period.

@@ -9,7 +9,7 @@ use super::deploy::{Rollout, rollout};
 use super::{Failure, Next, Run, Step, edits, message};
 use crate::apps::formations::scaling::{self, Kind};
 use crate::apps::releases::{self, edit::Edit};
-use crate::apps::resources::{self, passwords::Replacement};
+use crate::apps::resources;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
@@ -30,37 +30,33 @@ impl Run<'_> {
         self.operation.report.kind == OperationKind::Rotate
     }
 
-    /// Selects the attached apps that the caller may deploy, the owner first, and notes the others for the report.
+    /// Selects the attached apps that the caller may deploy, its own first, and notes the others for the report.
     pub(super) async fn find_targets(
         &mut self,
         db: &impl GenericClient,
         caller: &Caller,
         resource: &Resource,
     ) -> Result<()> {
-        let (is_rotation, own) = (self.is_rotation(), self.operation.report.app.clone());
-        let markers = edits::markers(&self.operation.report.provider, resource);
+        let is_rotation = self.is_rotation();
+        let own = &self.operation.report.app;
         let progress = &mut self.operation.progress;
         progress.messages.clear();
-        for (user, has_copy) in store::resources::holders(db, resource, &markers).await? {
-            let app = store::apps::id(&user)?;
-            let is_attached = resource.apps.contains(&app);
-            let is_skipped = if is_rotation { !is_attached } else { app == own };
-            if is_skipped || progress.targets.iter().any(|it| it.app == app) {
+        let mut apps = resource.apps.clone();
+        apps.sort_by_key(|app| app != own);
+        for app in apps.into_iter().filter(|app| is_rotation || app != own) {
+            let Some(user) = optional(store::apps::find(db, app.as_str()).await)? else { continue };
+            if user.is_system() || progress.targets.iter().any(|it| it.app == app) {
                 continue;
             }
-            // A removal leaves a copy of the URL alone, as it does every variable that a user has set.
-            if caller.can(&user, Role::Deployer) && is_attached {
+            if caller.can(&user, Role::Deployer) {
                 progress.targets.push(Target { app, deployment: None, failure: None });
-                continue;
+            } else if user.release.is_some() {
+                let (name, app) = match caller.role_on(&user) {
+                    Some(_) => (user.name.as_str(), Some(&app)),
+                    None => ("An attached app that you cannot see", None),
+                };
+                progress.messages.push(message(left_behind(name, is_rotation), true, app));
             }
-            // An attached app may have the password in a file or in a write-only variable.
-            let has_copy = has_copy || is_rotation && user.release.is_some();
-            let (name, app) = match caller.role_on(&user) {
-                Some(_) if has_copy => (user.name.as_str(), Some(&app)),
-                None if has_copy && is_attached => ("An attached app that you cannot see", None),
-                Some(_) | None => continue,
-            };
-            progress.messages.push(message(left_behind(name, is_rotation), true, app));
         }
         Ok(())
     }
@@ -86,11 +82,14 @@ impl Run<'_> {
         }
         let change = self.begin(&mut client).await?;
         if !self.operation.progress.targets.is_empty() {
-            return Ok(self.commit(change, Next::Wait(waits)).await?);
+            return Ok(self.commit(change, Next::wait(waits)).await?);
         }
         for message in std::mem::take(&mut self.operation.progress.messages) {
             self.add(message);
             self.mark_incomplete();
+        }
+        if !self.is_move() && !self.is_rotation() {
+            self.report_old_database(change.tx()).await?;
         }
         let next = if self.is_move() { Next::Stage(Stage::Deprovision) } else { Next::Finish };
         Ok(self.commit(change, next).await?)
@@ -120,6 +119,7 @@ impl Run<'_> {
                 Rollout::Complete(deployment) => deployment.new_release.ok_or(Error::NotFound)?,
             };
             let name = store::resources::app_name(change.tx(), &app).await?;
+            self.complete_switch(change, &app).await?;
             let what = if self.is_rotation() {
                 "has the new password"
             } else if self.is_switch() {
@@ -137,12 +137,13 @@ impl Run<'_> {
             Ok(edit) => edit,
             Err(running) => return Ok(Some(running)),
         };
-        self.change_variables(change, &mut edit, &app).await?;
+        Box::pin(self.change_variables(change, &mut edit, &app)).await?;
         // MongoDB's drivers stay with the members that they have discovered, even if the URL is the same.
         let needs_restart = self.is_move()
             && self.operation.report.provider == DatabaseEngine::MONGODB.provider
             && !edit.base.artifacts.is_empty();
         if !edit.is_changed() && !needs_restart {
+            self.complete_switch(change, &app).await?;
             self.operation.progress.targets.remove(index);
         } else if let Some(cause) = failure {
             let text = format!(
@@ -152,6 +153,7 @@ impl Run<'_> {
                 if self.is_move() { "server" } else { "password" }
             );
             self.force(change, edit).await?;
+            self.complete_switch(change, &app).await?;
             self.add(message(text, true, Some(&app)));
             self.mark_incomplete();
             self.operation.progress.targets.remove(index);
@@ -170,32 +172,23 @@ impl Run<'_> {
     }
 
     async fn change_variables(
-        &self,
+        &mut self,
         change: &mut Change<'_>,
         edit: &mut Edit,
         app: &AppId,
     ) -> Result<()> {
-        if self.is_move() {
-            return self.relocation()?.update(change, app, &mut edit.release).await;
-        }
-        if let Some((old, _)) = &self.operation.progress.switched {
-            let mut new = self.resource(change.tx()).await?.resource;
-            edits::switch(&mut edit.release, &self.operation.report.provider, &old.env, &new.env);
-            if !new.apps.contains(app) {
-                resources::link(change, &mut new, app).await?;
-            }
+        let Some(switch) = self.database_switch(change.tx()).await? else {
+            let before = self.operation.progress.before.as_ref().ok_or(Error::NotFound)?;
+            let attached = store::resources::of_app(change.tx(), app).await?;
+            edits::detach(&mut edit.release, before, &attached);
             return Ok(());
+        };
+        let mut new = self.resource(change.tx()).await?.resource;
+        if self.is_switch() && !new.apps.contains(app) {
+            resources::link(change, &mut new, app).await?;
         }
-        let db = change.tx();
-        let before = self.operation.progress.before.as_ref().ok_or(Error::NotFound)?;
-        if self.is_rotation() {
-            let (provider, new) =
-                (&self.operation.report.provider, self.resource(db).await?.resource);
-            edits::rotate(&mut edit.release, provider, &before.env, &new.env);
-            Replacement::new(&before.env, &new.env).update(change, app, &mut edit.release).await?;
-        } else {
-            edits::detach(&mut edit.release, before, &store::resources::of_app(db, app).await?);
-        }
+        let warnings = switch.edit_release(change, app, &mut edit.release).await?;
+        self.add_all(warnings.iter().map(|text| message(text, true, Some(app))));
         Ok(())
     }
 

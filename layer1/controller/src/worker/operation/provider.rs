@@ -242,7 +242,7 @@ impl Run<'_> {
             if let Some(running) = running {
                 let name = store::resources::app_name(&self.worker.client().await?, app).await?;
                 self.note_waiting(&name, None);
-                return Ok(self.save(Next::Wait(vec![running])).await?);
+                return Ok(self.save(Next::wait([running])).await?);
             }
         }
         let (provider, resource) = self.prepare_irreversible().await?;
@@ -306,7 +306,7 @@ impl Run<'_> {
 
 /// Removes a resource that the provider has created or restored, unless the controller has a record of it.
 async fn remove_unrecorded(
-    worker: &super::Worker,
+    worker: &crate::worker::Worker,
     provider: &Provider,
     external_id: &str,
 ) -> Result<(), CallError> {

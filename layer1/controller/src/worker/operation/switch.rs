@@ -1,12 +1,15 @@
-//! Moves a whole compose project when one of its apps replaces a managed database, as a fork or a recovery does.
-//! Otherwise its services would write to two databases.
+//! Switches apps to an operation's resource. If it replaces a managed database of a compose project, as a fork may, the
+//! whole project follows, because its services would otherwise write to two databases.
 
-use controller_api::{App, Resource, Role};
+use controller_api::{App, OperationKind, Resource, Role};
 use kit_http::ApiError;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
 
-use super::{Next, Run};
+use super::{Next, Run, message};
+use crate::apps::releases;
+use crate::apps::resources::logins;
+use crate::apps::switch::{self, DatabaseSwitch, Places};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::integrations::compose::databases;
@@ -23,18 +26,85 @@ async fn members(db: &impl GenericClient, app: &App) -> Result<Members> {
 }
 
 impl Run<'_> {
-    /// Notes whether `old` is a database of the app's project. Returns the apps that will follow.
+    /// The database that the operation's apps stop using.
+    fn old_database(&self) -> Option<&Resource> {
+        let progress = &self.operation.progress;
+        // Version 0.5.0 stored a replaced database only in `switched`.
+        progress.before.as_ref().or(progress.switched.as_ref().map(|(old, _)| old))
+    }
+
+    /// `None` if the operation only adds or removes variables.
+    pub(super) async fn database_switch(
+        &self,
+        db: &impl GenericClient,
+    ) -> Result<Option<DatabaseSwitch>> {
+        let is_removal = self.operation.report.kind == OperationKind::Remove;
+        let Some(old) = self.old_database().filter(|_| !is_removal) else { return Ok(None) };
+        let switch = DatabaseSwitch::new(&old.env, &self.resource(db).await?.resource.env);
+        Ok(Some(switch.with_readers(self.operation.progress.readers.clone())))
+    }
+
+    /// The second half of an app's switch, once its current release has the new credentials.
+    pub(super) async fn complete_switch(&mut self, change: &Change<'_>, id: &AppId) -> Result<()> {
+        let Some(switch) = self.database_switch(change.tx()).await? else { return Ok(()) };
+        let app = store::apps::lock(change, id).await?;
+        let release = releases::current_or_empty(change.tx(), &app).await?;
+        let warnings = Box::pin(switch.complete(change, id, &release)).await?;
+        self.add_all(warnings.iter().map(|text| message(text, true, Some(id))));
+        Ok(())
+    }
+
+    /// Names what still has the replaced or removed database, after all apps have followed.
+    pub(super) async fn report_old_database(&mut self, db: &impl GenericClient) -> Result<()> {
+        let Some(old) = self.old_database() else { return Ok(()) };
+        let markers = switch::markers(&old.env);
+        let app = store::apps::find_any(db, self.operation.report.app.as_str()).await?;
+        let state = match self.operation.report.kind == OperationKind::Remove {
+            true => "has the removed resource's credentials",
+            false => "uses the old database",
+        };
+        self.report_copies(db, &markers, app.team_name(), state).await;
+        Ok(())
+    }
+
+    /// If the app uses the read-only login of the replaced database, this gets the passwords for its switch, and gives
+    /// a new database such a login. The replaced one may be unavailable, which must not prevent its replacement.
+    pub(super) async fn find_readers(&mut self) -> Result<()> {
+        let Some(replaced) = &self.operation.report.replaced else { return Ok(()) };
+        let client = self.worker.client().await?;
+        let id = &self.operation.report.app;
+        let old = store::resources::find(&client, replaced).await?.resource;
+        let new = self.resource(&client).await?.resource;
+        let app = store::apps::find(&client, id.as_str()).await?;
+        let release = releases::current_or_empty(&client, &app).await?;
+        let places = Places::of_app(&client, id, release).await?;
+        drop(client);
+        if places.containing(switch::reader_name(&old.env).as_slice()).is_empty() {
+            return Ok(());
+        }
+        let controller = self.controller();
+        if self.operation.progress.has_created {
+            logins::add_reader(controller, &new).await?;
+        }
+        self.operation.progress.readers = [
+            logins::reader_password(controller, &old).await.unwrap_or_default(),
+            logins::reader_password(controller, &new).await?,
+        ];
+        Ok(())
+    }
+
+    /// Notes whether `old` is a database of the app's project.
     pub(super) async fn plan_switch(
         &mut self,
         db: &impl GenericClient,
         caller: &Caller,
         (app, old): (&App, &Resource),
-    ) -> Result<Vec<AppId>> {
+    ) -> Result<()> {
         let members = members(db, app).await?;
         let is_old = |database: &Resource| database.id == old.id;
         let Some(owner) = members.values().find(|it| it.database.as_ref().is_some_and(is_old))
         else {
-            return Ok(Vec::new());
+            return Ok(());
         };
         let latest = store::compose::operations::latest(db, &owner.group).await?;
         if latest.is_some_and(|it| it.finished_at.is_none()) {
@@ -43,21 +113,22 @@ impl Run<'_> {
             )
             .into());
         }
-        let users = members.values().filter(|it| it.id == owner.id || old.apps.contains(&it.id));
-        let users = Vec::from_iter(users);
-        if !users.iter().all(|it| caller.can(&it.app, Role::Admin)) {
+        let mut users =
+            members.values().filter(|it| it.id == owner.id || old.apps.contains(&it.id));
+        if !users.all(|it| caller.can(&it.app, Role::Admin)) {
             return Err(Error::invalid(format!(
                 "replacing the project's database {} requires the role admin on all services that use it",
                 owner.name
             )));
         }
         self.operation.progress.switched = Some((old.clone(), owner.name.clone()));
-        Ok(users.iter().map(|it| it.id.clone()).collect())
+        Ok(())
     }
 
     /// Records the project's new database once the operation's own app uses it.
     pub(super) async fn switch_project(&mut self, change: &Change<'_>) -> Result<Next> {
         let Some((old, service)) = self.operation.progress.switched.clone() else {
+            self.report_old_database(change.tx()).await?;
             return Ok(Next::Finish);
         };
         let app = store::apps::find(change.tx(), self.operation.report.app.as_str()).await?;

@@ -15,7 +15,7 @@ use super::{Run, Step, temporary};
 use crate::error::Error;
 use crate::integrations::backup::{drill, schedule};
 use crate::store;
-use crate::worker::operation::Failure;
+use crate::worker::runner::Failure;
 
 /// Chunks that wait for their receiver.
 const AHEAD: usize = 8;
@@ -25,30 +25,26 @@ type Body = ReceiverStream<io::Result<Bytes>>;
 /// The paths of the files that contain a password.
 type Search = JoinHandle<io::Result<Vec<String>>>;
 
-pub(super) struct Archive {
+pub(in crate::worker) struct Archive {
     backup: Arc<Backup>,
     /// Dropping it ends all reads.
     _reading: watch::Receiver<()>,
 }
 
-impl Run<'_> {
+impl<'a> Run<'a> {
     /// Opens and verifies the backup, unless this worker has done so.
-    pub(super) async fn open<'a>(&self, archive: &'a mut Option<Archive>) -> Step<&'a Archive> {
-        let opened = match archive.take() {
-            Some(opened) => opened,
-            None => {
-                let stored = store::backup_schedule::find(&self.worker.client().await?).await?;
-                let stored =
-                    stored.ok_or_else(|| Error::invalid("the backup schedule was removed"))?;
-                let bucket = schedule::bucket(&stored.settings, &stored.variables)?;
-                let remote = self.restore.progress.backup.clone().ok_or(Error::NotFound)?;
-                let (reader, reading) = watch::channel(());
-                let backup = spawn_blocking(move || remote.open(bucket, reader)).await;
-                let backup = backup.map_err(|error| Error::internal(&error))??;
-                Archive { backup: Arc::new(backup), _reading: reading }
-            }
+    pub(super) async fn open(&self) -> Step<&'a Archive> {
+        let open = || async {
+            let stored = store::backup_schedule::find(&self.worker.client().await?).await?;
+            let stored = stored.ok_or_else(|| Error::invalid("the backup schedule was removed"))?;
+            let bucket = schedule::bucket(&stored.settings, &stored.variables)?;
+            let remote = self.operation.progress.backup.clone().ok_or(Error::NotFound)?;
+            let (reader, reading) = watch::channel(());
+            let backup = spawn_blocking(move || remote.open(bucket, reader)).await;
+            let backup = backup.map_err(|error| Error::internal(&error))??;
+            Ok::<_, Failure>(Archive { backup: Arc::new(backup), _reading: reading })
         };
-        Ok(archive.insert(opened))
+        self.input.get_or_try_init(open).await
     }
 }
 

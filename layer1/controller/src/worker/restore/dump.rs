@@ -15,7 +15,7 @@ use serde_json::Value;
 
 use super::Step;
 use crate::state::master_keys;
-use crate::worker::operation::Failure;
+use crate::worker::runner::Failure;
 
 const MAX_LINE: u64 = 64 << 20;
 

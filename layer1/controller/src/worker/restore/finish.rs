@@ -1,96 +1,111 @@
 //! The stages after the switch, and the one after a failure before it.
 
+use controller_api::resource_variables::MIN_GENERATED_LENGTH;
 use controller_api::{EventType, OperationStatus};
 use http::StatusCode;
 
 use super::switch::start;
-use super::{POLL_INTERVAL, Run, Step, warning};
+use super::{Next, POLL_INTERVAL, Run, Step, warning};
 use crate::apps::resources::provisioning::{self, Data, ProviderError};
 use crate::apps::resources::servers;
 use crate::error::{Error, optional};
 use crate::store;
 use crate::store::desired::DesiredCounts;
 use crate::store::restores::{Stage, Stopped};
-use crate::worker::operation::{Failure, PERSISTENT_RETRIES};
+use crate::worker::runner::{Failure, PERSISTENT_RETRIES};
 
 /// About three minutes, in which hosts may have to fetch the images. A time would also run during an outage.
 const START_POLLS: u32 = 720;
 
 impl Run<'_> {
-    /// Decides what follows a step that has failed for good. False if nothing does.
-    pub(super) fn give_up(&mut self, cause: &str) -> bool {
-        let progress = &mut self.restore.progress;
-        let text = match progress.stage {
-            Stage::Plan | Stage::Load | Stage::Switch => {
-                (progress.error, progress.backup) = (Some(cause.to_owned()), None);
-                self.advance(Stage::Undo);
-                return true;
-            }
-            Stage::Verify | Stage::Revert => {
-                progress.error.get_or_insert_with(|| "cannot verify the restored apps".to_owned());
-                self.end_revert(&format!(
-                    "The restored data stays, and its apps may be stopped: {cause}"
-                ));
-                return true;
-            }
-            Stage::Start => {
-                progress.error = Some(match &progress.error {
-                    Some(error) => format!("{error}. Afterwards, {cause}"),
-                    None => format!("the data is restored, but its apps did not start: {cause}"),
-                });
-                return false;
-            }
-            Stage::Remove => {
-                let (provider, id) = progress.switched.replaced.pop().unwrap_or_default();
-                format!(
-                    "The {provider} provider did not remove the replaced database {id}: {cause}"
-                )
-            }
-            Stage::Undo => {
-                let is_app = progress.stopped.pop().is_some();
-                if !is_app && progress.plan.databases.pop().is_none() {
-                    return false;
-                }
-                let what = if is_app { "start an app again" } else { "remove a new database" };
-                format!("Cannot {what}: {cause}")
-            }
-        };
-        self.add([warning(text)]);
-        true
+    pub(super) fn start_undo(&mut self, cause: &str) -> Next {
+        self.operation.progress.error = Some(cause.to_owned());
+        self.operation.progress.backup = None;
+        Next::Stage(Stage::Undo)
     }
 
-    /// The provider closes a replaced database, and keeps its data.
-    pub(super) async fn remove_next(&mut self) -> Step {
-        match self.restore.progress.switched.replaced.pop() {
-            Some((provider, id)) => {
-                let db = self.worker.client().await?;
-                let provider = store::providers::find(&db, &provider).await?;
-                // Somebody may have restored it since an earlier attempt.
-                let is_restored = store::resources::is_stored(&db, &provider, &id).await?;
-                drop(db);
-                if !is_restored {
-                    let provider = servers::provider_of(self.worker, &provider, &id).await?;
-                    removed(
-                        provisioning::remove(&self.worker.0.http, &provider, &id, Data::Keep).await,
-                    )?;
-                }
-            }
-            None => self.restore.progress.stage = Stage::Start,
+    pub(super) fn keep_restored(&mut self, cause: &str) -> Next {
+        self.operation
+            .progress
+            .error
+            .get_or_insert_with(|| "cannot verify the restored apps".to_owned());
+        self.end_revert(&format!("The restored data stays, and its apps may be stopped: {cause}"))
+    }
+
+    pub(super) fn skip_removal(&mut self, cause: &str) -> Next {
+        let (provider, id) = self.operation.progress.switched.replaced.pop().unwrap_or_default();
+        self.warn(format!(
+            "The {provider} provider did not remove the replaced database {id}: {cause}"
+        ));
+        Next::Continue
+    }
+
+    pub(super) fn end_unstarted(&mut self, cause: &str) -> Next {
+        let error = &mut self.operation.progress.error;
+        *error = Some(match &error {
+            Some(error) => format!("{error}. Afterwards, {cause}"),
+            None => format!("the data is restored, but its apps did not start: {cause}"),
+        });
+        Next::Finish
+    }
+
+    pub(super) fn skip_undo(&mut self, cause: &str) -> Next {
+        let progress = &mut self.operation.progress;
+        let is_app = progress.stopped.pop().is_some();
+        if !is_app && progress.plan.databases.pop().is_none() {
+            return self.end_undo();
         }
-        self.restore.progress.attempts = 0;
-        Ok(self.save().await?)
+        let what = if is_app { "start an app again" } else { "remove a new database" };
+        self.warn(format!("Cannot {what}: {cause}"));
+        Next::Continue
+    }
+
+    /// The databases that an undo has reopened are removed again.
+    fn end_undo(&self) -> Next {
+        match self.operation.progress.switched.replaced.is_empty() {
+            true => Next::Finish,
+            false => Next::Stage(Stage::Remove),
+        }
+    }
+
+    pub(super) async fn remove_next(&mut self) -> Step {
+        let Some((provider, id)) = self.operation.progress.switched.replaced.pop() else {
+            return Ok(self.save(Next::Stage(Stage::Start)).await?);
+        };
+        self.close(&provider, &id).await?;
+        // Its record has no variables any more, but its ID consists of the generated names in its URL.
+        let names = id.split(['/', ':']).filter(|name| name.len() >= MIN_GENERATED_LENGTH);
+        let markers = Vec::from_iter(names.map(str::to_owned));
+        let team = self.operation.report.team.clone();
+        let db = self.worker.client().await?;
+        self.report_copies(&db, &markers, &team, "has the replaced database's URL").await;
+        drop(db);
+        Ok(self.save(Next::Continue).await?)
+    }
+
+    /// The provider closes a database, and keeps its data.
+    pub(super) async fn close(&self, provider: &str, id: &str) -> Step<()> {
+        let db = self.worker.client().await?;
+        let provider = store::providers::find(&db, provider).await?;
+        // Somebody may have restored it since an earlier attempt.
+        if store::resources::is_stored(&db, &provider, id).await? {
+            return Ok(());
+        }
+        drop(db);
+        let provider = servers::provider_of(self.worker, &provider, id).await?;
+        removed(provisioning::remove(&self.worker.0.http, &provider, id, Data::Keep).await)
     }
 
     pub(super) async fn await_jobs(&mut self) -> Step {
         let mut client = self.worker.client().await?;
         let change = self.begin(&mut client).await?;
-        let switched = &self.restore.progress.switched;
+        let switched = &self.operation.progress.switched;
         let (mut warnings, mut error) = (Vec::new(), None);
         if let Some((group, id)) = &switched.operation {
             let latest = store::compose::operations::latest(change.tx(), group).await?;
             if let Some(operation) = latest.filter(|it| it.id == *id) {
                 if operation.status == OperationStatus::Running {
-                    return self.wait(change, POLL_INTERVAL).await;
+                    return Ok(self.commit(change, Next::Poll(POLL_INTERVAL)).await?);
                 }
                 let steps = operation.steps.iter().filter(|it| it.is_warning);
                 warnings.extend(steps.map(|it| warning(format!("{}: {}", it.service, it.text))));
@@ -99,10 +114,9 @@ impl Run<'_> {
         }
         for app in &switched.started.clone() {
             if store::restores::is_starting(change.tx(), app).await? {
-                if self.restore.progress.polls < START_POLLS {
-                    self.restore.progress.polls += 1;
-                    store::restores::save(&change, &self.restore).await?;
-                    return self.wait(change, POLL_INTERVAL).await;
+                if self.operation.progress.polls < START_POLLS {
+                    self.operation.progress.polls += 1;
+                    return Ok(self.commit(change, Next::Poll(POLL_INTERVAL)).await?);
                 }
                 let name = store::resources::app_name(change.tx(), app).await?;
                 error = Some(format!(
@@ -112,57 +126,57 @@ impl Run<'_> {
         }
         drop(change);
         drop(client);
-        self.add(warnings);
+        self.add_all(warnings);
         if let Some(cause) = error {
-            self.give_up(&cause);
-        } else {
-            self.warn_of_responses().await?;
+            let next = self.end_unstarted(&cause);
+            return Ok(self.save(next).await?);
         }
-        Ok(self.finish().await?)
+        self.warn_of_responses().await?;
+        Ok(self.save(Next::Finish).await?)
     }
 
     /// Reverts one thing. The stopped apps come first.
     pub(super) async fn undo_next(&mut self) -> Step {
-        self.restore.progress.attempts = 0;
         let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
-        for volume in std::mem::take(&mut self.restore.progress.plan.volumes) {
+        for volume in std::mem::take(&mut self.operation.progress.plan.volumes) {
             if let Some(id) = &volume.new {
                 store::volumes::staged::abandon(&change, id).await?;
             }
         }
-        if let Some(Stopped { app: id, processes, tags, .. }) = self.restore.progress.stopped.pop()
+        if let Some(Stopped { app: id, processes, tags, .. }) =
+            self.operation.progress.stopped.last().cloned()
         {
             if let Some(app) = optional(store::apps::lock(&change, &id).await)? {
                 if store::deployments::is_running(&change, &app).await? {
-                    return self.wait(change, POLL_INTERVAL).await;
+                    return Ok(self.commit(change, Next::Poll(POLL_INTERVAL)).await?);
                 }
                 let (_, runs) = store::desired::of_app(change.tx(), &app).await?;
                 if !runs && start(&mut change, &id, DesiredCounts { processes, tags }).await? {
                     self.note(format!("Started {} again, with its data unchanged.", app.name));
                 }
             }
-            return Ok(self.commit(change).await?);
+            self.operation.progress.stopped.pop();
+            return Ok(self.commit(change, Next::Continue).await?);
         }
-        let Some(database) = self.restore.progress.plan.databases.pop() else {
-            self.commit(change).await?;
-            drop(client);
-            return Ok(self.finish().await?);
+        let Some(database) = self.operation.progress.plan.databases.pop() else {
+            let next = self.end_undo();
+            return Ok(self.commit(change, next).await?);
         };
         if database.config.is_none() && database.new.is_none() {
-            return Ok(self.commit(change).await?);
+            return Ok(self.commit(change, Next::Continue).await?);
         }
         let provider = store::providers::find(change.tx(), &database.provider).await?;
         if let Some(config) = &database.config {
             // The controller later destroys what the request may have created.
             store::provision_requests::abandon(&change, database.key.as_str(), &provider, config)
                 .await?;
-            return Ok(self.commit(change).await?);
+            return Ok(self.commit(change, Next::Continue).await?);
         }
         let id = database.new.as_ref().ok_or(Error::NotFound)?;
         let found = optional(store::resources::find(change.tx(), id).await)?;
         let Some(resource) = found.map(|it| it.resource).filter(|it| it.apps.is_empty()) else {
-            return Ok(self.commit(change).await?);
+            return Ok(self.commit(change, Next::Continue).await?);
         };
         change.commit().await?;
         drop(client);
@@ -180,7 +194,7 @@ impl Run<'_> {
         let mut change = self.begin(&mut client).await?;
         store::resources::delete(&change, &resource).await?;
         store::resources::announce(&mut change, EventType::ResourceDeletion, &resource)?;
-        Ok(self.commit(change).await?)
+        Ok(self.commit(change, Next::Continue).await?)
     }
 }
 

@@ -17,7 +17,7 @@ use super::dump::Dump;
 use super::{Run, Step, temporary};
 use crate::apps::releases::deletion::layer_description;
 use crate::store::artifacts::BLOBSTORE;
-use crate::worker::operation::Failure;
+use crate::worker::runner::Failure;
 
 /// The contents that were in the database, and those that were in a bucket. Both are in the binary format of `COPY`.
 const ENTRIES: [&str; 2] = ["blobs.pgcopy", "bucket-blobs.pgcopy"];
@@ -40,7 +40,7 @@ impl Run<'_> {
             temporary(format!("cannot store an image: {}", with_causes(&error)))
         };
         let wanted =
-            BTreeMap::from_iter(self.restore.progress.plan.images.iter().flat_map(files_of));
+            BTreeMap::from_iter(self.operation.progress.plan.images.iter().flat_map(files_of));
         let mut missing = BTreeMap::new();
         for (name, is_required) in wanted {
             let response =

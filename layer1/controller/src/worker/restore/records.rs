@@ -15,7 +15,7 @@ use super::Step;
 use super::dump::{Dump, Row, Rows};
 use crate::store::compose::{Definition, SavedService, ServiceState};
 use crate::store::restores::plan::{Database, Drain, Plan, SavedApp};
-use crate::worker::operation::Failure;
+use crate::worker::runner::Failure;
 
 /// The tables whose rows belong to the app in their column `app_id`.
 const OF_APPS: [&str; 8] = [
@@ -266,6 +266,8 @@ fn database(row: &Row, links: &[&Row], rows: &Rows) -> Step<Database> {
         entry: None,
         key: OperationId::random(),
         config: None,
+        replaces: None,
+        readers: [None, None],
         new: None,
         is_loaded: false,
     })

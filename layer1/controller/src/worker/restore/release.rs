@@ -10,14 +10,15 @@ use kit_ids::AppId;
 
 use super::switch::Switch;
 use crate::apps::releases::{self, Starter};
-use crate::apps::resources::passwords::Replacement;
 use crate::apps::services;
+use crate::apps::switch::{self, DatabaseSwitch, Places, Replacement};
 use crate::apps::variables;
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::restores::plan::SavedApp;
-use crate::worker::operation::{edits, message};
+use crate::worker::operation::edits;
+use crate::worker::runner::{message, warning};
 
 impl Switch<'_> {
     /// With `saved`, the app gets the release that it had in the backup.
@@ -30,16 +31,20 @@ impl Switch<'_> {
         let (id, current) =
             (store::apps::id(app)?, releases::current_or_empty(change.tx(), app).await?);
         let attached = store::resources::of_app(change.tx(), &id).await?;
-        self.follow_in_schedules(change, &id).await?;
         let release = match saved.and_then(|it| Some((it, it.release.clone()?))) {
             Some((saved, release)) => {
                 let mut release = self.adapt(change, app, (saved, release), &attached).await?;
                 self.keep_newer_databases(app, &mut release, &current, &attached);
                 variables::uses::forget_overwritten(change, &id, &release, &current).await?;
                 self.share_variables(change, app, saved, &release).await?;
+                // The app's own schedules stay, so they need the new credentials too.
+                for (switch, _) in self.switches(&id) {
+                    let warnings = switch.complete(change, &id, &release).await?;
+                    self.messages.extend(warnings.iter().map(warning));
+                }
                 release
             }
-            None => self.follow(&id, current.clone(), &attached),
+            None => Box::pin(self.follow(change, &id, current.clone(), &attached)).await?,
         };
         if release == current {
             return Ok(());
@@ -47,7 +52,7 @@ impl Switch<'_> {
         let artifact = release.artifacts.first().cloned();
         let release = Release { id: None, app_id: Some(id.clone()), artifact, ..release };
         let what = if saved.is_some() { "Restore" } else { "Restore data from" };
-        let description = Some(format!("{what} the backup of {}", self.restore.report.from));
+        let description = Some(format!("{what} the backup of {}", self.operation.report.from));
         let (caller, author) = (self.caller, self.author());
         let created =
             releases::create_described(change, caller, &id, release, &author, description).await;
@@ -57,7 +62,13 @@ impl Switch<'_> {
         if let Some((saved, stopped)) = saved.zip(self.stopped.iter().find(|it| it.app == id)) {
             let mut counts = saved.processes.clone();
             counts.extend(stopped.processes.clone().into_iter().filter(|(_, count)| *count > 0));
-            releases::routed::check_routed_types(change.tx(), app, &created, &counts).await?;
+            crate::apps::deployments::routed::check_routed_types(
+                change.tx(),
+                app,
+                &created,
+                &counts,
+            )
+            .await?;
         }
         self.messages.push(message(
             format!("Released {} of {}.", created.label(), app.name),
@@ -67,23 +78,18 @@ impl Switch<'_> {
         releases::make_current(change, Starter::Caller(self.caller), app, &created).await
     }
 
-    /// The app's own schedules stay, so their commands need the credentials of the new databases.
-    async fn follow_in_schedules(&self, change: &Change<'_>, app: &AppId) -> Result<()> {
-        for schedule in store::schedules::of_app(change.tx(), app).await? {
-            let mut command = schedule.settings.command.clone();
-            let databases = self.plan().databases.iter().zip(&self.scope.replaced).zip(&self.new);
-            for ((database, old), new) in databases {
-                let Some(new) = new.as_ref().filter(|it| it.apps.contains(app)) else { continue };
-                let old = old.as_ref().unwrap_or(&database.resource);
-                Replacement::of_resource(&old.env, Some(&new.env)).in_text(&mut command);
-            }
-            if command != schedule.settings.command && !schedule.from_app_json {
-                let mut locked = store::schedules::lock(change, app, &schedule.id).await?;
-                locked.settings.command = command;
-                store::schedules::update(change, &locked).await?;
-            }
+    /// From the databases that the app has to its new ones, each with its index in the plan.
+    fn switches(&self, app: &AppId) -> Vec<(DatabaseSwitch, usize)> {
+        let mut switches = Vec::new();
+        for (index, database) in self.plan().databases.iter().enumerate() {
+            let Some(new) = self.new[index].as_ref().filter(|it| it.apps.contains(app)) else {
+                continue;
+            };
+            let old = self.scope.replaced[index].as_ref().unwrap_or(&database.resource);
+            let switch = DatabaseSwitch::new(&old.env, &new.env);
+            switches.push((switch.with_readers(database.readers.clone()), index));
         }
-        Ok(())
+        switches
     }
 
     /// The databases that were added after the backup stay attached, so they keep their variables.
@@ -181,24 +187,28 @@ impl Switch<'_> {
     }
 
     /// The current release with the new databases in the place of the replaced ones.
-    fn follow(&mut self, app: &AppId, mut release: Release, attached: &[Resource]) -> Release {
-        let databases = self.plan().databases.iter().zip(&self.scope.replaced).zip(&self.new);
-        for ((database, old), new) in databases {
-            let Some(new) = new.as_ref().filter(|it| it.apps.contains(app)) else { continue };
-            let provider = database.provider.as_str();
-            switch_database(
-                &mut release,
-                provider,
-                old.as_ref().unwrap_or(&database.resource),
-                new,
-            );
-            if old.is_none() && !edits::refers_to(&release, provider, new) {
+    async fn follow(
+        &mut self,
+        change: &Change<'_>,
+        app: &AppId,
+        mut release: Release,
+        attached: &[Resource],
+    ) -> Result<Release> {
+        for (switch, index) in self.switches(app) {
+            let warnings = switch.apply(change, app, &mut release).await?;
+            self.messages.extend(warnings.iter().map(warning));
+            let (None, Some(new)) = (&self.scope.replaced[index], &self.new[index]) else {
+                continue;
+            };
+            let places = Places::of_release(change.tx(), app, release.clone()).await?;
+            if places.containing(&switch::markers(&new.env)).is_empty() {
+                let provider = self.plan().databases[index].provider.as_str();
                 let note = edits::attach(&mut release, (provider, new), None, attached);
                 self.messages
                     .extend(note.map(|(text, is_warning)| message(text, is_warning, None)));
             }
         }
-        release
+        Ok(release)
     }
 
     /// The release of the backup, as one of this app.
@@ -206,33 +216,34 @@ impl Switch<'_> {
         &mut self,
         change: &Change<'_>,
         app: &App,
-        (saved, mut release): (&SavedApp, Release),
+        (saved, release): (&SavedApp, Release),
         attached: &[Resource],
     ) -> Result<Release> {
-        let (id, mut values) = (store::apps::id(app)?, saved.write_only.clone());
-        let mut replacements = vec![self.renamed_services()];
+        let id = store::apps::id(app)?;
+        let mut places = Places { release, values: saved.write_only.clone(), ..Places::default() };
+        let services = self.renamed_services();
+        places.edit(|text| services.in_text(text));
+        self.replacements.push((id.clone(), services));
         for (database, new) in self.plan().databases.iter().zip(self.new.clone()) {
-            let (provider, old) = (&database.provider, &database.resource);
+            let old = &database.resource;
             // Only attached apps get a password. One that is not restored may have another one by now.
             let new = new.filter(|it| it.apps.contains(&id));
             let new = new.as_ref().or(attached.iter().find(|it| it.id == old.id));
-            if let Some(new) = new {
-                edits::switch(&mut release, provider, &old.env, &new.env);
-            } else if edits::refers_to(&filled(&release, &values)?, provider, old) {
-                unset_database(&mut release, &values, (provider, old), attached)?;
+            if new.is_none() && !places.containing(&switch::markers(&old.env)).is_empty() {
+                unset_database(&mut places.release, &places.values, old, attached)?;
                 self.warn(format!(
-                    "{} lacks the variables of a {provider} database that is not restored or not attached to it.",
-                    app.name
+                    "{} lacks the variables of a {} database that is not restored or not attached to it.",
+                    app.name, database.provider
                 ));
             }
-            replacements.push(Replacement::of_resource(&old.env, new.map(|it| &it.env)));
+            // A copy must not reach the original's data, so without a new database the passwords are erased.
+            let switch =
+                DatabaseSwitch::new(&old.env, &new.map(|it| it.env.clone()).unwrap_or_default());
+            let switch = switch.with_readers(database.readers.clone().map(|it| new.and(it)));
+            self.replacements.push((id.clone(), switch.edit(&mut places, attached)));
+            self.messages.extend(switch.warnings(&app.name, &places).iter().map(warning));
         }
-        // A copy must not reach the original's data through a command, a file or a write-only value.
-        for replacement in replacements {
-            replacement.in_release(&mut release);
-            replacement.in_variables(&mut values);
-            self.replacements.push((id.clone(), replacement));
-        }
+        let Places { release, mut values, .. } = places;
         let used = write_only::release_ids(&release);
         values.retain(|id, _| used.contains(id));
         let mut release = variables::write_only::restore(change, app, &release, &values).await?;
@@ -260,12 +271,6 @@ impl Switch<'_> {
     }
 }
 
-/// Commands and files may contain the credentials too.
-fn switch_database(release: &mut Release, provider: &str, old: &Resource, new: &Resource) {
-    edits::switch(release, provider, &old.env, &new.env);
-    Replacement::of_resource(&old.env, Some(&new.env)).in_release(release);
-}
-
 fn filled(release: &Release, values: &Values) -> Result<Release> {
     write_only::filled(release, values).map_err(|error| Error::invalid(error.to_string()))
 }
@@ -274,11 +279,12 @@ fn filled(release: &Release, values: &Values) -> Result<Release> {
 fn unset_database(
     release: &mut Release,
     values: &Values,
-    (provider, database): (&str, &Resource),
+    database: &Resource,
     attached: &[Resource],
 ) -> Result<()> {
     edits::detach(release, database, attached);
-    let (markers, plain) = (edits::markers(provider, database), filled(release, values)?);
+    let markers = switch::markers(&database.env);
+    let plain = filled(release, values)?;
     for (variable, value) in Variable::all(&plain) {
         if markers.iter().any(|marker| value.contains(marker.as_str())) {
             variable.set(release, None);

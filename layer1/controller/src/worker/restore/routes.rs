@@ -24,7 +24,7 @@ impl Switch<'_> {
             self.warn(format!(
                 "warning: {} gets no routes, because access to the original was restricted after the backup. \
                  `flynn route add` adds one.",
-                self.restore.report.target
+                self.operation.report.target
             ));
             return Ok(());
         }
@@ -58,7 +58,7 @@ impl Switch<'_> {
             }
             // A new project serves the domains of its files at its default domain, with the same restrictions.
             let is_moved =
-                !is_asked && !self.restore.request.replace && self.declares(saved, &route.domain);
+                !is_asked && !self.operation.request.replace && self.declares(saved, &route.domain);
             let domain = default.or_else(|| is_moved.then(|| format!("{}.{cluster}", app.name)));
             let has_default_domain = domain.is_some();
             if let Some(domain) = domain {
@@ -88,7 +88,7 @@ impl Switch<'_> {
     /// Whether this is a copy whose original has become less public. That affects all apps of a project, because one may
     /// restrict a path on another one's domain.
     pub(super) async fn withholds_routes(&self, change: &Change<'_>) -> Result<bool> {
-        for saved in self.plan().apps.iter().filter(|_| !self.restore.request.replace) {
+        for saved in self.plan().apps.iter().filter(|_| !self.operation.request.replace) {
             if is_less_public_now(change, saved, self.wants(RestoreSetting::Domains)).await? {
                 return Ok(true);
             }

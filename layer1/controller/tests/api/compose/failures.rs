@@ -1,62 +1,10 @@
-//! Operations that fail, are canceled, or lose their worker.
+//! Operations that fail or are canceled.
 
-use controller_api::{AppState, ComposeAction, ComposeRequest, ComposeSource, OperationStatus};
+use controller_api::{AppState, ComposeAction, ComposeRequest, OperationStatus};
 use fixture::{JobBehaviour, eventually};
 use serde_json::json;
 
-use super::world::{SHOP, World, changes, follow, run, source, steps, up};
-
-/// Blocks every second commit of a step while the test holds the lock.
-const TRAP: &str = "CREATE SEQUENCE commits; \
-    CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-      IF nextval('commits') % 2 = 1 THEN PERFORM pg_advisory_xact_lock(7); END IF; RETURN NEW; END $$; \
-    CREATE TRIGGER trap BEFORE UPDATE ON compose_operations FOR EACH ROW EXECUTE FUNCTION trap()";
-const TRAPPED: &str = "pg_locks JOIN pg_database ON pg_database.oid = database \
-    WHERE datname = current_database() AND locktype = 'advisory' AND objid = 7 AND NOT granted";
-
-#[tokio::test]
-async fn the_worker_is_killed_before_every_commit() {
-    let world = World::start().await;
-    let api = world.api();
-    let yaml = SHOP.replace("volumes:\n  data:", "  cache: {image: 'redis:7'}\nvolumes:\n  data:");
-    let yaml = yaml.replace("COLOR: red", "CACHE_URL: 'redis://cache:6379'");
-    let request =
-        ComposeRequest::up(ComposeSource { managed: ["cache".to_owned()].into(), ..source(&yaml) });
-    world.sql(TRAP).await;
-    let lock = world.database.pool().client().await.unwrap();
-    lock.batch_execute("SELECT pg_advisory_lock(7)").await.unwrap();
-    let (started, mut kills) = (api.start_compose("shop", &request).await.unwrap(), 0);
-    loop {
-        let is_trapped = async || world.count(TRAPPED).await > 0;
-        let has_finished =
-            async || world.count("compose_operations WHERE finished_at IS NULL").await == 0;
-        eventually("it stops", async || is_trapped().await || has_finished().await).await;
-        if !is_trapped().await {
-            break;
-        }
-        world.kill_worker().await;
-        // The killed worker's transaction ends when it gets the lock.
-        lock.batch_execute("SELECT pg_advisory_unlock(7); SELECT pg_advisory_lock(7)")
-            .await
-            .unwrap();
-        kills += 1;
-        // The same command joins the operation, as after its client was killed.
-        assert_eq!(api.start_compose("shop", &request).await.unwrap().id, started.id);
-        world.sql("UPDATE runs SET check_at = now()").await;
-        world.start_worker().await;
-    }
-    let done = follow(&api, started).await;
-    assert_eq!(done.status, OperationStatus::Complete, "{done:#?}");
-    assert!(kills > 20, "{kills}");
-    let mut distinct = steps(&done);
-    distinct.sort();
-    distinct.dedup();
-    assert_eq!(distinct.len(), done.steps.len());
-    assert_eq!((world.builder.built().len(), world.host.jobs().len()), (2, 1));
-    assert_eq!(world.provider("redis").databases().len(), 1);
-    assert_eq!(world.current("web").await.number, 1);
-    assert_eq!(changes(&world.plan(&request).await), "");
-}
+use super::world::{SHOP, World, changes, follow, run, steps, up};
 
 #[tokio::test]
 async fn the_same_command_continues_after_each_kind_of_failure() {

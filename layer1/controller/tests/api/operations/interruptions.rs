@@ -1,8 +1,4 @@
-//! Every operation with its worker killed before each of its commits, and before and after each call to its provider.
-//!
-//! A step reads everything from the database, so a kill after a commit equals one before the next commit or call. No
-//! client follows the operation until the next worker has started.
-//! The tests in `even_commits`, which only the full tier runs, cover every second commit.
+//! Every operation on a resource, interrupted in every stage and around each call to its provider.
 
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
@@ -24,22 +20,8 @@ use kit_http::ApiError;
 use tokio::net::TcpListener;
 
 use super::world::{DATA, World};
-
-/// Blocks the commit of an operation's step with the number in `stop_at`, while the test holds the lock.
-pub(super) const TRAP: &str = "CREATE SEQUENCE commits; CREATE TABLE stop_at AS SELECT 0 AS number; \
-    CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-      IF nextval('commits') = (SELECT number FROM stop_at) THEN PERFORM pg_advisory_xact_lock(7); END IF; \
-      RETURN NEW; END $$; \
-    CREATE TRIGGER trap BEFORE UPDATE ON operations FOR EACH ROW EXECUTE FUNCTION trap()";
-const IS_TRAPPED: &str = "SELECT 1 FROM pg_locks JOIN pg_database ON pg_database.oid = database \
-    WHERE datname = current_database() AND locktype = 'advisory' AND objid = 7 AND NOT granted";
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Kill {
-    BeforeCommit(u32),
-    Before(Call),
-    After(Call),
-}
+use crate::resources::count;
+use crate::stages::{Rounds, Tier, cancel};
 
 /// What becomes of the deployment that the operation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,17 +35,17 @@ macro_rules! table {
         $(
             #[tokio::test]
             async fn $name() {
-                kill_at_steps($kind, Deployment::$deployment, &[$(Call::$call),*], 1).await;
+                interrupt($kind, Deployment::$deployment, &[$(Call::$call),*], Tier::Stages).await;
             }
         )*
 
-        mod even_commits {
+        mod every_commit {
             use super::*;
 
             $(
                 #[tokio::test]
                 async fn $name() {
-                    kill_at_steps($kind, Deployment::$deployment, &[], 2).await;
+                    interrupt($kind, Deployment::$deployment, &[], Tier::Commits).await;
                 }
             )*
         }
@@ -85,15 +67,10 @@ table! {
     fork_with_a_failed_deployment: Fork, Fails, [Remove];
 }
 
-/// Kills the worker around each of `calls`, and before every second commit from `first_commit` on.
-async fn kill_at_steps(
-    kind: OperationKind,
-    deployment: Deployment,
-    calls: &[Call],
-    first_commit: u32,
-) {
+async fn interrupt(kind: OperationKind, deployment: Deployment, calls: &[Call], tier: Tier) {
     let cluster = TestCluster::start().await;
-    cluster.sql(TRAP).await;
+    let mut rounds = Rounds::start(&cluster, "operations", tier).await;
+    rounds.add_calls(cluster.provider("postgres"), calls);
     if kind == Recover {
         start_backup_service(&cluster).await;
     }
@@ -109,24 +86,25 @@ async fn kill_at_steps(
         Detach => [0, 1],
         Remove | Rotate | Fork | Recover | Move => [1, 0],
     };
-    let at_calls = calls.iter().flat_map(|call| [Kill::Before(*call), Kill::After(*call)]);
-    let at_commits = (first_commit..).step_by(2).map(Kill::BeforeCommit);
-    for (number, kill) in at_calls.chain(at_commits).enumerate() {
-        let world = World::with_jobs(&cluster, &format!("n{number}"), jobs).await;
+    while let Some(round) = rounds.next() {
+        let world = World::with_jobs(&cluster, &round.name, jobs).await;
         let (app, request) = prepare(&world, kind).await;
         let before = world.snapshot().await;
-        let (started, was_killed) = start_and_kill(&world, &app, &request, kill).await;
-        let done = world.follow(started).await;
-        let context = format!("{kill:?}: {done:?}");
+        let outcome = rounds.run(&round, async || world.start(&app, &request).await.id).await;
+        let done = cluster.api().operation(&app, &outcome.id).await.unwrap();
+        let context = format!("{round:?}: {done:?}");
         // A worker cannot know whether the backup service has begun a restore that it no longer knows.
-        let may_fail =
-            was_killed && done.error.as_deref() == Some("the backup service was restarted");
-        if done.status == OperationStatus::Complete || kind == Rotate {
+        let may_fail = done.error.as_deref() == Some("the backup service was restarted");
+        if done.status == OperationStatus::Complete || kind == Rotate && !outcome.is_canceled {
             assert_eq!(done.error.is_none(), deployment == Deployment::Works, "{context}");
             check_result(&world, &app, &done, &context).await;
         } else {
-            assert!(deployment == Deployment::Fails || may_fail, "{context}");
+            assert!(
+                deployment == Deployment::Fails || outcome.is_canceled || may_fail,
+                "{context}"
+            );
             assert_eq!(world.snapshot().await, before, "{context}");
+            assert!(kind != Restore || is_kept(&world, &request), "{context}");
             world.assert_apps_connect().await;
         }
         let live = world.provider().databases().into_iter().filter(|it| it.removed_at.is_none());
@@ -136,9 +114,6 @@ async fn kill_at_steps(
             BTreeSet::from_iter(recorded.map(|resource| resource.external_id)),
             "{context}"
         );
-        if !was_killed {
-            return assert!(matches!(kill, Kill::BeforeCommit(3..)), "{context}");
-        }
         // The fake scheduler polls every app.
         for app in [&world.owner, &world.attached, &world.copy, &app] {
             cluster.delete(&format!("/apps/{app}")).await;
@@ -178,42 +153,39 @@ async fn prepare(world: &World<'_>, kind: OperationKind) -> (String, OperationRe
     (app, request)
 }
 
-/// Returns false if the operation finished before it reached that point.
-pub(super) async fn start_and_kill(
-    world: &World<'_>,
-    app: &str,
-    request: &OperationRequest,
-    kill: Kill,
-) -> (Operation, bool) {
-    let cluster = world.cluster;
-    let pause = match kill {
-        Kill::Before(call) => world.provider().pause_before(call),
-        Kill::After(call) => world.provider().pause_after(call),
-        Kill::BeforeCommit(number) => {
-            let client = cluster.database.pool().client().await.unwrap();
-            let arm = format!(
-                "SELECT setval('commits', 1, false), pg_advisory_lock(7); UPDATE stop_at SET number = {number}"
-            );
-            client.batch_execute(&arm).await.unwrap();
-            let started = world.start(app, request).await;
-            let is_trapped = async || client.query_opt(IS_TRAPPED, &[]).await.unwrap().is_some();
-            let has_finished = async || {
-                cluster.api().operation(app, &started.id).await.unwrap().finished_at.is_some()
-            };
-            eventually("it stops", async || is_trapped().await || has_finished().await).await;
-            let was_trapped = is_trapped().await;
-            cluster.kill_worker().await;
-            client.batch_execute("SELECT pg_advisory_unlock(7)").await.unwrap();
-            cluster.start_worker().await;
-            return (started, was_trapped);
-        }
+fn is_kept(world: &World<'_>, request: &OperationRequest) -> bool {
+    let mut all = world.provider().databases().into_iter();
+    all.any(|it| Some(&it.id) == request.removed.as_ref() && it.data == DATA)
+}
+
+#[tokio::test]
+async fn a_cancellation_interrupts_a_copy_and_a_deployment() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [1, 0]).await;
+    let before = world.snapshot().await;
+    let is_undone = async |started| {
+        let done = world.follow(started).await;
+        assert_eq!(done.error.as_deref(), Some("canceled by cluster key"), "{done:?}");
+        assert_eq!(world.snapshot().await, before);
     };
-    let started = world.start(app, request).await;
-    pause.reached().await;
-    cluster.kill_worker().await;
-    drop(pause);
-    cluster.start_worker().await;
-    (started, true)
+    let dumping = world.provider().pause_before(Call::Dump);
+    let started = world.start(&world.owner, &world.request(Fork)).await;
+    dumping.reached().await;
+    cancel(&cluster, &started.id).await;
+    let undoing = "operations WHERE progress ->> 'stage' = 'copy'";
+    eventually("the copy is given up", async || count(&cluster, undoing).await == 0).await;
+    drop(dumping);
+    is_undone(started).await;
+
+    cluster.scheduler.set_rule(|release| match release.number {
+        1 => JobBehaviour::Work,
+        _ => JobBehaviour::Hang,
+    });
+    let started = world.start(&world.owner, &world.request(Fork)).await;
+    let waiting = "operations WHERE cardinality(waits_for) > 0";
+    eventually("it waits for its deployment", async || count(&cluster, waiting).await == 1).await;
+    cancel(&cluster, &started.id).await;
+    is_undone(started).await;
 }
 
 async fn check_result(world: &World<'_>, app: &str, done: &Operation, context: &str) {

@@ -7,10 +7,10 @@ use fixture::{Call, FakeProvider, TestCluster, Worker, eventually};
 use kit_http::ApiError;
 use serde_json::json;
 
-use super::interruptions::{Kill, TRAP, start_and_kill};
 use super::texts;
 use super::world::{DATA, World};
 use crate::schedules::lifecycle::RESTORE;
+use crate::stages::{Rounds, Tier};
 
 /// Which of the servers let the app write.
 fn writable(world: &World<'_>, servers: [&FakeProvider; 2]) -> [bool; 2] {
@@ -355,37 +355,44 @@ async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
     assert_eq!(data(&world, &target).unwrap(), b"newer rows");
 }
 
-/// A step reads everything from the database, so this also covers a kill before each call.
 #[tokio::test]
-async fn a_worker_is_killed_before_each_commit() {
+async fn every_stage_is_interrupted() {
+    interrupt(Tier::Stages, true).await;
+}
+
+#[tokio::test]
+async fn every_commit_is_interrupted() {
+    interrupt(Tier::Commits, true).await;
+    interrupt(Tier::Commits, false).await;
+}
+
+async fn interrupt(tier: Tier, is_exact: bool) {
     let cluster = TestCluster::start().await;
     let target = cluster.team_server("default", "17").await;
     let source = cluster.provider("postgres");
-    cluster.sql(TRAP).await;
-    for is_exact in [true, false] {
-        if !is_exact {
-            target.1.warn("not restored: an index");
+    if !is_exact {
+        target.1.warn("not restored: an index");
+    }
+    let mut rounds = Rounds::start(&cluster, "operations", tier).await;
+    while let Some(round) = rounds.next() {
+        let world = World::with_jobs(&cluster, &round.name, [0, 0]).await;
+        let start = async || world.start(&world.owner, &world.request(Move)).await.id;
+        let outcome = rounds.run(&round, start).await;
+        assert_eq!(
+            outcome.error.is_none(),
+            is_exact && !outcome.is_canceled,
+            "{round:?}: {outcome:?}"
+        );
+        if outcome.error.is_none() {
+            assert_moved(&world, source, &target).await;
+        } else {
+            assert_eq!(writable(&world, [source, &target.1]), [true, false], "{round:?}");
+            assert_eq!(data(&world, &target.1), None, "{round:?}");
+            world.assert_apps_connect().await;
         }
-        for number in 1.. {
-            let world = World::with_jobs(&cluster, &format!("{is_exact}{number}"), [0, 0]).await;
-            let (request, kill) = (world.request(Move), Kill::BeforeCommit(number));
-            let (started, was_killed) = start_and_kill(&world, &world.owner, &request, kill).await;
-            let done = world.follow(started).await;
-            assert_eq!(done.status == Complete, is_exact, "{kill:?}: {done:?}");
-            if is_exact {
-                assert_moved(&world, source, &target).await;
-            } else {
-                assert_eq!(writable(&world, [source, &target.1]), [true, false], "{kill:?}");
-                world.assert_apps_connect().await;
-            }
-            if !was_killed {
-                assert!(number > 5, "{done:?}");
-                break;
-            }
-            // The fake scheduler polls every app.
-            for app in [&world.owner, &world.attached, &world.copy] {
-                cluster.delete(&format!("/apps/{app}")).await;
-            }
+        // The fake scheduler polls every app.
+        for app in [&world.owner, &world.attached, &world.copy] {
+            cluster.delete(&format!("/apps/{app}")).await;
         }
     }
 }

@@ -1,19 +1,10 @@
-//! A restore whose worker is killed before each of its commits. A step reads everything from the database, so that
-//! covers every point between two commits, also those after a call to a provider or a host.
+//! Restores that are interrupted in every stage.
 
 use controller_api::RestoreRequest;
-use fixture::eventually;
 
-use super::world::{World, copy, follow, replace};
-
-/// Blocks the commit with the number in `stop_at`, while the test holds the lock.
-const TRAP: &str = "CREATE SEQUENCE commits; CREATE TABLE stop_at AS SELECT 0 AS number; \
-    CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
-      IF nextval('commits') = (SELECT number FROM stop_at) THEN PERFORM pg_advisory_xact_lock(7); END IF; \
-      RETURN NEW; END $$; \
-    CREATE TRIGGER trap BEFORE UPDATE ON restores FOR EACH ROW EXECUTE FUNCTION trap()";
-const TRAPPED: &str = "pg_locks JOIN pg_database ON pg_database.oid = database \
-    WHERE datname = current_database() AND locktype = 'advisory' AND objid = 7 AND NOT granted";
+use super::responses::NEW;
+use super::world::{World, copy, replace};
+use crate::stages::{Outcome, Round, Rounds, Tier};
 
 const OLD: &str = "web:/data=old postgres=old jobs=1";
 
@@ -21,90 +12,112 @@ async fn prepare() -> World {
     let world = World::start().await;
     world.shop("shop", &["postgres"]).await;
     world.back_up().await;
-    world.sql(TRAP).await;
     world
 }
 
-/// Returns false if the restore finished before that commit.
-async fn run_and_kill(
+/// Also checks that nothing stays that an interrupted step has created.
+async fn run(
     world: &World,
+    rounds: &mut Rounds<'_>,
+    round: &Round,
     request: &RestoreRequest,
-    commit: u32,
-    must_fail: bool,
-) -> bool {
-    let (api, client) = (world.admin.api(), world.database.pool().client().await.unwrap());
-    let arm = format!(
-        "SELECT setval('commits', 1, false), pg_advisory_lock(7); UPDATE stop_at SET number = {commit}"
-    );
-    client.batch_execute(&arm).await.unwrap();
-    let started = api.start_restore(request).await.unwrap();
-    let is_trapped = async || world.count(TRAPPED).await > 0;
-    let has_finished = async || world.count("restores WHERE finished_at IS NULL").await == 0;
-    eventually("the restore stops", async || is_trapped().await || has_finished().await).await;
-    let is_killed = is_trapped().await;
-    if is_killed {
-        world.kill_worker().await;
-    }
-    client.batch_execute("SELECT pg_advisory_unlock(7)").await.unwrap();
-    if is_killed {
-        world.start_worker().await;
-    }
-    let done = follow(&api, started).await;
-    assert_eq!(done.error.is_some(), must_fail, "commit {commit}: {done:#?}");
-    // Nothing that an interrupted step has created stays.
+) -> Outcome {
+    let start = async || world.admin.api().start_restore(request).await.unwrap().id;
+    let outcome = rounds.run(round, start).await;
     let open =
         world.provider("postgres").databases().into_iter().filter(|it| it.removed_at.is_none());
-    assert_eq!(open.count(), world.api().resources().await.unwrap().len(), "commit {commit}");
-    assert_eq!(world.count("resources WHERE owner_id IS NULL").await, 0, "commit {commit}");
+    assert_eq!(open.count(), world.api().resources().await.unwrap().len(), "{round:?}");
     assert_eq!(
-        world
-            .count("volumes WHERE app_id IS NULL AND kept_until > now() + interval '1 hour'")
-            .await,
-        0
+        world.count("resources WHERE owner_id IS NULL AND deleted_at IS NULL").await,
+        0,
+        "{round:?}"
     );
-    is_killed
+    let staged = "volumes WHERE app_id IS NULL AND kept_until > now() + interval '1 hour'";
+    assert_eq!(world.count(staged).await, 0, "{round:?}");
+    outcome
 }
 
-#[tokio::test]
-async fn a_replacement_continues_after_every_step() {
+async fn interrupt_replacement(tier: Tier) {
     let world = prepare().await;
-    for commit in 1.. {
+    let mut rounds = Rounds::start(&world, "restores", tier).await;
+    while let Some(round) = rounds.next() {
         world.write("shop", "postgres", "new").await;
         world.write_files("shop", "new").await;
         let replaced = world.connect("shop", "postgres").await.unwrap().id;
-        let was_killed = run_and_kill(&world, &replace("shop", &[]), commit, false).await;
-        assert_eq!(world.state("shop").await, OLD, "commit {commit}");
+        let outcome = run(&world, &mut rounds, &round, &replace("shop", &[])).await;
+        assert_eq!(outcome.error.is_some(), outcome.is_canceled, "{round:?}: {outcome:?}");
+        assert_eq!(
+            world.state("shop").await,
+            if outcome.is_canceled { NEW } else { OLD },
+            "{round:?}"
+        );
         let kept = world.provider("postgres").databases().into_iter().find(|it| it.id == replaced);
-        assert_eq!(kept.unwrap().data, b"new", "commit {commit}");
-        if !was_killed {
-            return assert!(commit > 10);
-        }
+        assert_eq!(kept.unwrap().data, b"new", "{round:?}");
     }
 }
 
 #[tokio::test]
-async fn a_copy_continues_after_every_step() {
+async fn every_stage_of_a_replacement() {
+    interrupt_replacement(Tier::Stages).await;
+}
+
+#[tokio::test]
+async fn every_commit_of_a_replacement() {
+    interrupt_replacement(Tier::Commits).await;
+}
+
+#[tokio::test]
+async fn every_stage_of_an_undo() {
     let world = prepare().await;
-    for commit in 1.. {
-        let was_killed = run_and_kill(&world, &copy("shop"), commit, false).await;
-        assert_eq!(world.state("shop-restored").await, OLD, "commit {commit}");
-        world.api().delete_app("shop-restored").await.unwrap();
-        if !was_killed {
-            return assert!(commit > 10);
+    let provider = world.provider("postgres");
+    world.write("shop", "postgres", "new").await;
+    world.write_files("shop", "new").await;
+    let mut latest = world.run(&replace("shop", &[])).await.id;
+    let mut states = [OLD, NEW];
+    let mut rounds = Rounds::start(&world, "restores", Tier::Stages).await.without_updates();
+    rounds.add_calls(provider, &[fixture::Call::UndoRemoval]);
+    while let Some(round) = rounds.next() {
+        let start = async || world.admin.api().undo_restore(&latest).await.unwrap().id;
+        let outcome = rounds.run(&round, start).await;
+        assert_eq!(outcome.error.is_some(), outcome.is_canceled, "{round:?}: {outcome:?}");
+        // The next round undoes this undo.
+        if !outcome.is_canceled {
+            latest = outcome.id;
+            states.reverse();
+        }
+        assert_eq!(world.state("shop").await, states[0], "{round:?}");
+        let mut is_kept =
+            Vec::from_iter(provider.databases().iter().map(|it| it.removed_at.is_some()));
+        is_kept.sort_unstable();
+        assert_eq!(is_kept, [false, true], "{round:?}");
+    }
+}
+
+#[tokio::test]
+async fn every_commit_of_a_copy() {
+    let world = prepare().await;
+    let mut rounds = Rounds::start(&world, "restores", Tier::Commits).await;
+    while let Some(round) = rounds.next() {
+        let outcome = run(&world, &mut rounds, &round, &copy("shop")).await;
+        assert_eq!(outcome.error.is_some(), outcome.is_canceled, "{round:?}: {outcome:?}");
+        if outcome.is_canceled {
+            assert_eq!(world.get("/apps/shop-restored").await.status, 404, "{round:?}");
+        } else {
+            assert_eq!(world.state("shop-restored").await, OLD, "{round:?}");
+            world.api().delete_app("shop-restored").await.unwrap();
         }
     }
 }
 
 #[tokio::test]
-async fn a_revert_continues_after_every_step() {
+async fn every_commit_of_a_revert() {
     let world = super::responses::prepare(fixture::JobBehaviour::Hang).await;
-    world.sql(TRAP).await;
     world.sql("UPDATE apps SET deploy_timeout = 1").await;
-    for commit in 1.. {
-        let was_killed = run_and_kill(&world, &replace("shop", &[]), commit, true).await;
-        assert_eq!(world.state("shop").await, super::responses::NEW, "commit {commit}");
-        if !was_killed {
-            return assert!(commit > 12);
-        }
+    let mut rounds = Rounds::start(&world, "restores", Tier::Commits).await.without_updates();
+    while let Some(round) = rounds.next() {
+        let outcome = run(&world, &mut rounds, &round, &replace("shop", &[])).await;
+        assert!(outcome.error.is_some(), "{round:?}");
+        assert_eq!(world.state("shop").await, NEW, "{round:?}");
+        world.settle("shop").await;
     }
 }

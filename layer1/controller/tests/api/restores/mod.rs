@@ -4,6 +4,8 @@ mod copies;
 mod interruptions;
 mod responses;
 mod rights;
+mod switches;
+mod undo;
 mod world;
 
 use std::io::Write as _;
@@ -261,7 +263,7 @@ async fn a_restored_cluster_uses_the_backups_of_the_clusters_before_it() {
     };
     let listed = async || world.api().stored_backups(RestoreKind::App, "shop").await.unwrap().len();
     world.back_up().await;
-    world.rename_backups("first");
+    world.backups.rename("first");
     assert_eq!(listed().await, 0);
 
     // The backup is an hour old, so the original made it after a restore of two hours ago.

@@ -17,6 +17,7 @@ const NOT_SECRET: &str = "
     apps meta processes tags declared_routes
     artifacts meta hashes layer_url_template
     backup_schedule settings
+    backup_setups principal report
     builds requester claim failure
     certificates cert_sha256
     cluster_keys digest

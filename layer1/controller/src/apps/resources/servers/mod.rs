@@ -11,7 +11,7 @@ mod options;
 pub(crate) mod removed;
 mod selection;
 pub(crate) mod size;
-mod variables;
+pub(super) mod variables;
 
 use appliance_api::provider::Provisioned;
 use controller_api::{

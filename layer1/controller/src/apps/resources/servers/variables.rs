@@ -63,7 +63,7 @@ pub(super) fn derive(provider: &str, server: &str, response: &Provisioned) -> Op
     Some(env)
 }
 
-fn is_generated(text: &str) -> bool {
+pub(in crate::apps::resources) fn is_generated(text: &str) -> bool {
     text.len() == 2 * GENERATED_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
