@@ -189,7 +189,8 @@ impl DatabaseSwitch {
                 } else if is_own(&url) {
                     former.insert((url.password.to_owned(), new_password));
                 } else {
-                    has_other_login |= url.service() == service(&self.old);
+                    has_other_login |=
+                        url.has_literal_user() && url.service() == service(&self.old);
                 }
             }
             false
@@ -239,7 +240,12 @@ impl DatabaseSwitch {
         }
         if let Some((old, _)) = self.exact().services.first() {
             let host = format!(".{old}{DOMAIN}");
-            let mut found = places.find(|text| text.contains(&host) && !text.contains("://"));
+            // A URL's user says which database it means.
+            let mut found = places.find(|text| {
+                let urls = Url::all(text)
+                    .filter(|url| url.has_literal_user() && url.host.ends_with(&host));
+                text.matches(&host).count() > urls.count()
+            });
             found.retain(|place| {
                 !matches!(place, Place::Variable(it) if DatabaseEngine::of_server_variable(&it.name).is_some())
             });

@@ -26,6 +26,11 @@ impl<'a> Url<'a> {
         })
     }
 
+    /// False for a user such as `$PGUSER`, which a shell or a template fills in.
+    pub(super) fn has_literal_user(&self) -> bool {
+        self.user.chars().all(|it| it.is_ascii_alphanumeric() || "-_.".contains(it))
+    }
+
     /// The service in a host name such as `leader.SERVICE.discoverd`.
     pub(super) fn service(&self) -> Option<&'a str> {
         self.host.strip_suffix(DOMAIN)?.rsplit('.').next()

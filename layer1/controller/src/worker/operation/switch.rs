@@ -67,7 +67,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// If the app uses the read-only login of the replaced database, this gets the passwords for its switch, and gives
+    /// If the app or its project uses the read-only login of the replaced database, this gets the passwords for its switch, and gives
     /// a new database such a login. The replaced one may be unavailable, which must not prevent its replacement.
     pub(super) async fn find_readers(&mut self) -> Result<()> {
         let Some(replaced) = &self.operation.report.replaced else { return Ok(()) };
@@ -76,10 +76,16 @@ impl Run<'_> {
         let old = store::resources::find(&client, replaced).await?.resource;
         let new = self.resource(&client).await?.resource;
         let app = store::apps::find(&client, id.as_str()).await?;
-        let release = releases::current_or_empty(&client, &app).await?;
-        let places = Places::of_app(&client, id, release).await?;
+        let services =
+            members(&client, &app).await?.into_values().filter(|it| old.apps.contains(&it.id));
+        let mut is_used = false;
+        for app in Vec::from_iter(services.map(|it| it.app).chain([app])) {
+            let release = releases::current_or_empty(&client, &app).await?;
+            let places = Places::of_app(&client, &store::apps::id(&app)?, release).await?;
+            is_used |= !places.containing(switch::reader_name(&old.env).as_slice()).is_empty();
+        }
         drop(client);
-        if places.containing(switch::reader_name(&old.env).as_slice()).is_empty() {
+        if !is_used {
             return Ok(());
         }
         let controller = self.controller();

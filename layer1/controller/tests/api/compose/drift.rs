@@ -137,6 +137,28 @@ async fn a_fork_moves_all_services_and_needs_a_role_on_all() {
     );
 }
 
+#[tokio::test]
+async fn a_fork_keeps_the_read_only_login_of_another_service() {
+    let world = World::start().await;
+    let api = world.api();
+    world.team_server("default", "17").await;
+    world.apply(&shop()).await;
+    let old = api.app_resources("shop-web").await.unwrap().remove(0).id.unwrap();
+    api.set_read_only_login("shop-web", &old, true).await.unwrap();
+    let reader = async |id| {
+        api.resource_urls("shop-web", id).await.unwrap().read_only.expect("a login").primary
+    };
+    let change = json!({"set": {"REPORTS": reader(&old).await}}).to_string();
+    world.patch("/apps/shop-worker/env", &change).await.ok();
+    world.settle("shop-worker").await;
+
+    assert_eq!(fork(&world, &api).await, None);
+    let mut attached =
+        api.app_resources("shop-web").await.unwrap().into_iter().filter_map(|it| it.id);
+    let new = attached.find(|id| *id != old).unwrap();
+    assert_eq!(world.env("shop-worker").await["REPORTS"], reader(&new).await);
+}
+
 /// 0.4.0 recorded no database, and moved only the app that was forked.
 #[tokio::test]
 async fn a_service_that_uses_another_database_is_moved_only_with_consent() {

@@ -367,3 +367,56 @@ async fn a_copy_of_the_read_only_url_gets_only_the_next_read_only_password() {
     assert_ne!(env["URL"], reader);
     assert_eq!([&env["URL"], &env["GUESS"]], [&app.expected().await["read-only URL"], &guess]);
 }
+
+#[tokio::test]
+async fn a_rollback_does_not_take_one_changed_variable_for_a_switch() {
+    let world = World::start().await;
+    world.app_with("shop", json!({}), json!({})).await;
+    world.sql("UPDATE apps SET team = 'sales' WHERE name = 'shop'").await;
+    let app = App { world: &world, name: "shop".to_owned() };
+    for name in [None, Some("OTHER".to_owned())] {
+        let add = OperationRequest { name, ..OperationRequest::new(Add, "postgres") };
+        assert_eq!(app.run(&add).await.error, None);
+    }
+    let env = world.env("shop").await;
+    let [first, second] = [&env["DATABASE_URL"], &env["OTHER_URL"]];
+    let set_file = async |content: String| {
+        let file = ReleaseFile {
+            path: FILE.to_owned(),
+            content: content.into(),
+            ..ReleaseFile::default()
+        };
+        app.patch("files", json!({"set": [file]})).await;
+    };
+    app.patch("env", json!({"set": {"REPORTS_URL": first}})).await;
+    set_file(format!("url: {first}")).await;
+    let earlier = json!({"id": world.release("shop").await["id"]}).to_string();
+    app.patch("env", json!({"set": {"REPORTS_URL": second}})).await;
+    set_file(format!("url: {first}\npool: 5")).await;
+
+    world.post("/apps/shop/deploy", &earlier).await.ok();
+    world.settle("shop").await;
+    let release: Release = serde_json::from_value(world.release("shop").await).unwrap();
+    assert_eq!(&release.env["DATABASE_URL"], first);
+    assert_eq!(files::get(&release, FILE).unwrap().content, format!("url: {first}").as_bytes());
+}
+
+#[tokio::test]
+async fn a_url_that_is_built_from_variables_follows_a_move() {
+    let world = World::start().await;
+    world.app_with("shop", json!({}), json!({})).await;
+    world.sql("UPDATE apps SET team = 'sales' WHERE name = 'shop'").await;
+    let app = App { world: &world, name: "shop".to_owned() };
+    assert_eq!(app.run(&OperationRequest::new(Add, "postgres")).await.error, None);
+    let command = async || {
+        let host = &world.env("shop").await["PGHOST"];
+        format!("pg_dump postgres://$PGUSER:$PGPASSWORD@{host}:5432/$PGDATABASE")
+    };
+    let before = command().await;
+    let schedule = json!({"schedule": "@yearly", "command": before});
+    world.post("/apps/shop/schedules", &schedule.to_string()).await.ok();
+    world.team_server("sales", "17").await;
+    assert_eq!(app.run(&app.request(Move).await).await.error, None);
+    assert_ne!(command().await, before);
+    assert_eq!(world.api().schedules("shop").await.unwrap()[0].settings.command, command().await);
+}
