@@ -49,6 +49,11 @@ DO $$ DECLARE continuing uuid[]; BEGIN
             WHERE finished_at IS NULL AND request ->> 'kind' <> 'rotate' AND id <> ALL (continuing)
                 AND NOT (request ->> 'kind' = 'move' AND progress ->> 'stage' IN ('propagate', 'deprovision'));
     END IF;
+    -- The backup may lack the data that an undo of a restore is about to switch to. Its worker starts the apps again.
+    IF EXISTS (SELECT FROM pg_attribute WHERE attrelid = 'worker_jobs'::regclass AND attname = 'canceled_by') THEN
+        UPDATE worker_jobs SET canceled_by = coalesce(canceled_by, 'the restore of the cluster') WHERE task ->> 'id' IN
+            (SELECT id::text FROM restores WHERE report ->> 'undoes' IS NOT NULL AND progress ->> 'stage' IN ('reopen', 'switch'));
+    END IF;
     -- It would let this cluster write to the storage of the old one.
     IF to_regclass('backup_setups') IS NOT NULL THEN
         UPDATE backup_setups SET finished_at = now(), progress = NULL,

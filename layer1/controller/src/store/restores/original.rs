@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use controller_api::resource_variables::Vars;
-use controller_api::{ProcessCounts, ProcessTags, Resource, ScalingPolicy, Volume};
+use controller_api::{ProcessCounts, ProcessTags, Resource, ScalingPolicy, Volume, write_only};
 use kit_ids::{AppId, GroupId, ReleaseId};
 use serde::{Deserialize, Serialize};
 
 use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::compose::{ServiceState, Settings};
-use crate::store::{all, execute, resources, rows};
+use crate::store::{all, apps, execute, resources, rows, variables};
 
 /// Everything that a switch has overwritten or removed. It contains secrets, and is a stored format.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -62,12 +62,14 @@ pub(crate) struct OriginalDatabase {
     /// The name of the provider.
     pub(crate) provider: String,
     pub(crate) resource: Resource,
-    /// Whether a release referred to it.
-    pub(crate) was_in_use: bool,
+    /// The apps whose release referred to it.
+    pub(crate) users: Vec<AppId>,
     /// The external ID of the database that has taken its place.
     pub(crate) successor: String,
     /// The passwords of the read-only logins of this database and of its successor.
     pub(crate) readers: [Option<String>; 2],
+    /// The password of its read-only login before an undo has reopened it.
+    pub(crate) former_reader: Option<String>,
     /// Its variables after an undo has reopened it, which changes its password.
     pub(crate) reopened: Option<Vars>,
 }
@@ -100,13 +102,24 @@ pub(crate) async fn uses(change: &Change<'_>, app: &AppId) -> Result<Vec<Variabl
     .await
 }
 
-/// Replaces the app's uses of shared variables. Those of variables that have been deleted are omitted.
+/// Replaces the app's uses of shared variables. Those of variables that have been deleted are omitted, and a copy of a
+/// write-only value that has changed since is outdated.
 pub(crate) async fn put_uses(change: &Change<'_>, app: &AppId, uses: &[VariableUse]) -> Result<()> {
     let delete = "DELETE FROM shared_variable_uses WHERE app_id = $1::text::uuid";
     execute(change.tx(), delete, &[&app.as_str()]).await?;
     let insert = "INSERT INTO shared_variable_uses (app_id, name, variable_id, placeholder) \
          SELECT $1::text::uuid, $2, id, $4 FROM shared_variables WHERE id = $3::text::uuid";
+    let team = apps::find(change.tx(), app.as_str()).await?.team_name().to_owned();
+    let shared = variables::of_team(change.tx(), &team).await?;
+    let ids = write_only::ids(uses.iter().filter_map(|it| it.placeholder.as_ref()));
+    let copies = variables::values_by_app(change.tx(), &ids).await?.remove(app.as_str());
     for VariableUse { name, variable, placeholder } in uses {
+        let current = shared.values().find(|it| it.id == *variable).map(|it| &it.value);
+        let placeholder = placeholder.as_ref().filter(|text| {
+            let mut copies = copies.iter().flatten();
+            copies
+                .any(|(id, value)| write_only::placeholder(id) == **text && Some(value) == current)
+        });
         execute(change.tx(), insert, params! { app.as_str(), name, variable, placeholder }).await?;
     }
     Ok(())

@@ -94,8 +94,9 @@ impl Run<'_> {
                 back.apps.extend(current.apps.iter().filter(|id| !gets_release(id)).cloned());
             }
             let [own, other] = database.readers.clone();
-            // Schedules and the current release have the former, and a previous release has the latter.
-            for (old, reader) in [(&current.env, other.clone()), (&database.resource.env, None)] {
+            let previous = (&database.resource.env, database.former_reader.clone());
+            // Schedules and the current release have the successor's credentials, unlike a previous release.
+            for (old, reader) in [(&current.env, other.clone()), previous] {
                 let switch =
                     DatabaseSwitch::new(old, &back.env).with_readers([reader, own.clone()]);
                 switches.push((back.apps.clone(), switch));
@@ -221,14 +222,15 @@ pub(super) async fn remove(
     new: &Resource,
     readers: [Option<String>; 2],
 ) -> Result<OriginalDatabase> {
-    let was_in_use = is_in_use(change.tx(), &old).await?;
+    let users = users(change.tx(), &old).await?;
     delete(change, &old).await?;
     Ok(OriginalDatabase {
         provider: provider.to_owned(),
         resource: old,
-        was_in_use,
+        users,
         successor: new.external_id.clone(),
         readers,
+        former_reader: None,
         reopened: None,
     })
 }
@@ -239,16 +241,18 @@ pub(super) async fn delete(change: &mut Change<'_>, resource: &Resource) -> Resu
     store::resources::announce(change, EventType::ResourceDeletion, resource)
 }
 
-async fn is_in_use(db: &impl GenericClient, resource: &Resource) -> Result<bool> {
+/// The attached apps whose release refers to the database.
+async fn users(db: &impl GenericClient, resource: &Resource) -> Result<Vec<AppId>> {
+    let mut users = Vec::new();
     let markers = switch::markers(&resource.env);
     for id in &resource.apps {
         let app = store::apps::find(db, id.as_str()).await?;
         let release = releases::current_or_empty(db, &app).await?;
         if !Places::of_release(db, id, release).await?.containing(&markers).is_empty() {
-            return Ok(true);
+            users.push(id.clone());
         }
     }
-    Ok(false)
+    Ok(users)
 }
 
 /// The current record of the database that has taken the place of this one.
@@ -275,13 +279,16 @@ pub(super) async fn check_unchanged(
         {
             return Err(changed(&format!("volume {}", old.label())));
         }
+        volumes::check_host(db, old, &current, &original.volumes).await?;
     }
     let mut restored = Vec::new();
     for database in &original.databases {
         let OriginalDatabase { provider, resource, .. } = database;
         let current = successor(db, database).await?;
+        let users = users(db, &current).await?;
         // A database that a fork has replaced stays attached.
-        if database.was_in_use && !is_in_use(db, &current).await? {
+        let has_left = |id| users.is_empty() || (current.apps.contains(id) && !users.contains(id));
+        if database.users.iter().any(has_left) {
             return Err(changed(&format!("{provider} database")));
         }
         if optional(store::resources::find_again(db, resource).await)?.is_some() {

@@ -1,7 +1,7 @@
 //! The first stage of an undo. The providers reopen the kept databases with new passwords, which no app gets before the
 //! switch. They have no records until then, so a failure can only remove them again, and never destroys them.
 
-use controller_api::{Provider, Resource};
+use controller_api::{Provider, Resource, Volume};
 use serde_json::json;
 
 use super::load::{creation_failure, starting};
@@ -23,6 +23,7 @@ impl Run<'_> {
         drop(rehearsal);
         let Some((index, mut database)) = next else {
             drop(client);
+            self.check_hosts(&undone.volumes).await?;
             return Ok(self.save(Next::Stage(Stage::Switch)).await?);
         };
         let provider = operations::find_provider(&client, &database.provider).await?;
@@ -31,6 +32,20 @@ impl Run<'_> {
         Box::pin(self.reopen(&provider, &mut database, &current)).await?;
         self.operation.progress.undone.as_mut().ok_or(Error::NotFound)?.databases[index] = database;
         Ok(self.save(Next::Continue).await?)
+    }
+
+    async fn check_hosts(&self, kept: &[Volume]) -> Step<()> {
+        for volume in kept {
+            let Some(host) = &volume.host_id else { continue };
+            if self.controller().hosts().find(host).await?.is_none() {
+                return Err(Failure::Final(format!(
+                    "the replaced volume {} is on host {host}, which is unavailable: start that host, or restore a \
+                     backup instead",
+                    volume.label()
+                )));
+            }
+        }
+        Ok(())
     }
 
     async fn reopen(
@@ -65,6 +80,7 @@ impl Run<'_> {
         let opened = provisioning::create(&self.worker.0.http, located, &config, key).await;
         let opened = placement.adopt(opened.map_err(creation_failure)?, id).map_err(Error::from)?;
         let opened = Resource { env: opened.env, ..database.resource.clone() };
+        database.former_reader = database.readers[0].take();
         database.readers = self.inherit_reader(provider, current, &opened).await;
         database.readers.reverse();
         database.reopened = Some(opened.env);

@@ -1,6 +1,7 @@
 //! Switches an app from its volumes to others, which a restore has loaded or an earlier switch has removed.
 
 use controller_api::{EventType, Volume};
+use kit_pg::GenericClient;
 
 use crate::error::{Error, Result};
 use crate::store;
@@ -12,6 +13,43 @@ pub(super) fn displaces(new: &Volume, old: &Volume) -> bool {
     let has_name = !new.name.is_empty() && old.name == new.name;
     let has_path = !new.path.is_empty() && (&old.job_type, &old.path) == (&new.job_type, &new.path);
     new.app == old.app && (has_name || has_path)
+}
+
+/// A job needs all its volumes on one host, and a kept volume does not move with them. `current` are the volumes that
+/// `kept` would displace, and `incoming` are all that return.
+pub(super) async fn check_host(
+    db: &impl GenericClient,
+    kept: &Volume,
+    current: &[Volume],
+    incoming: &[Volume],
+) -> Result<()> {
+    let Some((app, host)) = kept.app.as_ref().zip(kept.host_id.as_ref()) else { return Ok(()) };
+    if current.iter().any(|it| it.host_id == kept.host_id) {
+        return Ok(());
+    }
+    let mut staying = Vec::new();
+    for peer in store::volumes::shared::peers(db, app).await? {
+        staying.extend(store::volumes::persistent(db, Some(&peer)).await?);
+    }
+    staying.retain(|it| !incoming.iter().any(|new| displaces(new, it)));
+    for other in &staying {
+        let Some(other_host) = &other.host_id else { continue };
+        let is_shared = !(kept.name.is_empty() && other.name.is_empty());
+        let is_of_job = is_shared || (&other.app, &other.job_type) == (&kept.app, &kept.job_type);
+        let is_beside = current.iter().any(|it| it.host_id == other.host_id);
+        // With several jobs, each has its own volume at that path.
+        let is_available =
+            staying.iter().any(|it| it.host_id == kept.host_id && displaces(it, other));
+        if is_of_job && is_beside && !is_available {
+            return Err(Error::invalid(format!(
+                "the replaced volume {} is on host {host}, but {} is now on host {other_host}: first move the \
+                 volumes back with `flynn volume move --to {host}`",
+                kept.label(),
+                other.label()
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Removes the volumes that the incoming ones displace, with the usual retention. Returns those that have data, the least

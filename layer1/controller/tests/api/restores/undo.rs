@@ -1,5 +1,6 @@
 //! What a replacement inherits, and its undo. `switches` checks the places that hold credentials.
 
+use controller_api::resource_variables::password_in;
 use controller_api::{OperationKind, OperationRequest, Restore};
 use fixture::JobBehaviour::Serve;
 use fixture::{Call, On, Reply, eventually};
@@ -83,6 +84,14 @@ async fn a_replacement_keeps_the_size_the_server_and_the_logins() {
     assert_eq!(reader().await, world.env("shop").await["REPORTS"]);
     undo(&world, &restore).await.unwrap();
     assert_eq!(reader().await, world.env("shop").await["REPORTS"]);
+
+    // The previous release has the password without its URL.
+    let password = async || password_in(reader().await.as_str().unwrap()).unwrap().to_owned();
+    let set = json!({"set": {"RO_PASSWORD": password().await}, "unset": ["REPORTS"]});
+    world.patch("/apps/shop/env", &set.to_string()).await.ok();
+    world.settle("shop").await;
+    undo(&world, &world.run(&replace("shop", &[])).await).await.unwrap();
+    assert_eq!(world.env("shop").await["RO_PASSWORD"], password().await);
 }
 
 #[tokio::test]
@@ -204,4 +213,77 @@ async fn an_undo_that_does_not_respond_is_reverted() {
     world.scheduler.set_rule(|_| crate::responses::WORKS);
     undo(&world, &restore).await.unwrap();
     assert_eq!(world.state("shop").await, NEW);
+}
+
+#[tokio::test]
+async fn an_undo_is_refused_if_a_job_could_not_mount_its_volumes() {
+    let world = prepare().await;
+    world.add_volume("shop", "'', 'web', '/cache'").await;
+    let move_to = async |host: &str| {
+        world.sql(&format!("UPDATE volumes SET host_id = '{host}' WHERE kept_until IS NULL")).await;
+    };
+    let restore = world.run(&replace("shop", &["web:/data"])).await;
+    move_to("host1").await;
+    let refusal = undo(&world, &restore).await.unwrap_err();
+    assert_has(&refusal, "web:/data is on host host0, but web:/cache is now on host host1");
+    move_to("host0").await;
+    undo(&world, &restore).await.unwrap();
+
+    move_to("gone").await;
+    let restore = world.run(&replace("shop", &["web:/data"])).await;
+    assert_has(&undo(&world, &restore).await.unwrap_err(), "host gone, which is unavailable");
+    assert_has(&world.state("shop").await, "web:/data=old");
+}
+
+#[tokio::test]
+async fn an_undo_shows_a_changed_write_only_shared_variable_as_outdated() {
+    let world = prepare().await;
+    world.patch("/teams/sales/env", r#"{"write_only": {"CHANGED": "1", "SAME": "1"}}"#).await.ok();
+    world.patch("/apps/shop/env", r#"{"shared": {"A": "CHANGED", "B": "SAME"}}"#).await.ok();
+    world.settle("shop").await;
+    let restore = world.run(&replace("shop", &[])).await;
+    world.patch("/teams/sales/env", r#"{"write_only": {"CHANGED": "2"}}"#).await.ok();
+    undo(&world, &restore).await.unwrap();
+    let uses = world.get("/apps/shop/shared-env").await.ok();
+    assert_eq!([0, 1].map(|it| uses[it]["outdated"] == true), [true, false], "{uses}");
+}
+
+#[tokio::test]
+async fn an_undo_is_refused_if_one_of_the_apps_uses_a_fork() {
+    let world = prepare().await;
+    let url = world.env("shop").await["DATABASE_URL"].clone();
+    world.app_with("reports", json!({}), json!({})).await;
+    world.app_with("unattached", json!({"env": {"COPY": url}}), json!({})).await;
+    world.sql("UPDATE apps SET team = 'sales' WHERE name IN ('reports', 'unattached')").await;
+    let api = world.api();
+    let attach = on_database(&world, OperationKind::Attach).await;
+    let started = api.start_operation("reports", &attach).await.unwrap();
+    assert_eq!(api.follow_operation(started, |_| {}).await.unwrap().error, None);
+    let restore = world.run(&replace("shop", &["postgres"])).await;
+    assert_has(
+        &json!(restore.messages).to_string(),
+        "unattached still has the replaced database's URL, in variable COPY.",
+    );
+
+    operate(&world, &on_database(&world, OperationKind::Fork).await).await;
+    assert_has(&undo(&world, &restore).await.unwrap_err(), "removed or replaced since");
+    assert_eq!(world.connect("reports", "postgres").await.unwrap().data, b"old");
+}
+
+#[tokio::test]
+async fn a_cluster_restore_fails_an_unfinished_undo_and_backup_setup() {
+    let world = prepare().await;
+    let api = world.admin.api();
+    let restore = world.run(&replace("shop", &["postgres"])).await;
+    let pause = world.provider("postgres").pause_after(Call::UndoRemoval);
+    let started = api.undo_restore(&restore.id).await.unwrap();
+    pause.reached().await;
+    let setup = "INSERT INTO backup_setups VALUES (gen_random_uuid(), '{}', '{}', '{}')";
+    world.sql(&format!("BEGIN; {setup}; {} COMMIT", crate::schedules::lifecycle::RESTORE)).await;
+    drop(pause);
+    let failed = "report ->> 'status' = 'failed' AND finished_at IS NOT NULL AND progress IS NULL";
+    assert_eq!(world.count(&format!("backup_setups WHERE {failed}")).await, 1);
+    assert_has(&follow(&api, started).await.error.unwrap(), "the restore of the cluster");
+    assert_eq!(world.state("shop").await, "web:/data=new postgres=old jobs=1");
+    assert_eq!(databases(&world), [["old"], ["new"]]);
 }
