@@ -118,6 +118,5 @@ async fn every_commit_of_a_revert() {
         let outcome = run(&world, &mut rounds, &round, &replace("shop", &[])).await;
         assert!(outcome.error.is_some(), "{round:?}");
         assert_eq!(world.state("shop").await, NEW, "{round:?}");
-        world.settle("shop").await;
     }
 }
