@@ -119,18 +119,30 @@ async fn delete(
         true => controller.delete_team_confirmed(team).await,
         false => controller.delete_team(team).await,
     };
-    if let Some(error) = result.as_ref().err().and_then(ClientError::api)
-        && error.reason() == Some(REASON_RESTORABLE_DATABASES)
-        && context.environment.reads_from_terminal
-    {
-        context.warn([&error.message])?;
-        if !context.confirm("Delete the team and destroy these databases?")? {
-            return Err(Error::msg("cancelled: nothing was deleted"));
-        }
+    if confirms_destruction(&result, "Delete the team", context)? {
         result = controller.delete_team_confirmed(team).await;
     }
     result?;
     context.stderr(format!("Deleted team {team}."))
+}
+
+/// Whether a deletion was refused for the removed databases of other teams, and the user confirms it on a terminal.
+pub(super) fn confirms_destruction(
+    result: &std::result::Result<(), ClientError>,
+    action: &str,
+    context: &mut Context<'_>,
+) -> Result<bool> {
+    let Some(error) = result.as_ref().err().and_then(ClientError::api) else { return Ok(false) };
+    if error.reason() != Some(REASON_RESTORABLE_DATABASES)
+        || !context.environment.reads_from_terminal
+    {
+        return Ok(false);
+    }
+    context.warn([&error.message])?;
+    if !context.confirm(&format!("{action} and destroy these databases?"))? {
+        return Err(Error::msg("cancelled: nothing was deleted"));
+    }
+    Ok(true)
 }
 
 /// A former member keeps the roles on single apps of the team.

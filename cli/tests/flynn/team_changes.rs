@@ -120,6 +120,11 @@ async fn the_password_is_rotated_even_if_the_database_cannot_move() {
     assert_eq!(setup.accept(&known), [false, false]);
     assert_eq!(setup.accept(&setup.password().await), [true, false]);
     assert_eq!(setup.exposure().await, [(Some("old".to_owned()), Vec::new())]);
+
+    // The former team's server has had the new password too.
+    let output = setup.user.flynn("-a shop team move new --move-databases").await;
+    assert_eq!(setup.exposure().await, [(None, vec!["old".to_owned()])]);
+    assert!(output.status == 0 && output.err.contains("still knows the passwords"), "{output:?}");
 }
 
 #[tokio::test]
@@ -134,4 +139,20 @@ async fn a_team_that_keeps_another_teams_removed_database_is_deleted_only_when_c
     assert_eq!(setup.user.flynn_answering("team remove old", "no\n").await.status, 1);
     assert_eq!(setup.cluster.api().removed_resources("postgres").await.unwrap().len(), 1);
     TestUser::check(&setup.user.flynn("team remove old --yes").await, 0, &["2| Deleted team old."]);
+}
+
+#[tokio::test]
+async fn a_server_that_keeps_another_teams_removed_database_needs_a_second_confirmation() {
+    let mut setup = Setup::start().await;
+    let remove =
+        format!("resource servers remove {}", setup.cluster.env("shop").await["FLYNN_POSTGRES"]);
+    for command in ["-a shop team move new", "-a shop resource remove postgres -y"] {
+        assert_eq!(setup.user.flynn(command).await.status, 0);
+    }
+    setup.user.environment.reads_from_terminal = true;
+    let output = setup.user.flynn_answering(&remove, "yes\nno\n").await;
+    assert!(output.status == 1 && output.err.contains("restore: shop (postgres)"), "{output:?}");
+    let output = setup.user.flynn_answering(&remove, "yes\nyes\n").await;
+    assert_eq!(output.status, 0, "{output:?}");
+    assert_eq!(setup.cluster.api().removed_resources("postgres").await.unwrap(), []);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use controller_api::{ClientError, TeamServer, TeamServerChange};
 use kit_units::Bytes;
 
+use crate::commands::team::confirms_destruction;
 use crate::context::Context;
 use crate::database::placement::Size;
 use crate::database::server_names::{self, readable_name};
@@ -85,6 +86,13 @@ pub(super) async fn remove(name: &str, yes: bool, context: &mut Context<'_>) -> 
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
-    controller.delete_team_server(&app).await.map_err(failed)?;
+    let mut result = match yes {
+        true => controller.delete_team_server_confirmed(&app).await,
+        false => controller.delete_team_server(&app).await,
+    };
+    if confirms_destruction(&result, "Remove the server", context)? {
+        result = controller.delete_team_server_confirmed(&app).await;
+    }
+    result.map_err(failed)?;
     context.stderr(format!("Removed {name}."))
 }

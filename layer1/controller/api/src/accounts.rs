@@ -15,7 +15,7 @@ pub const MIN_PASSWORD_LENGTH: usize = 12;
 pub const REASON_TOTP_REQUIRED: &str = "totp_required";
 /// The reason of a 409: the grant must be repeated with [`GrantUpdate::confirm`].
 pub const REASON_UNVERIFIED_USER: &str = "unverified_user";
-/// The reason of a 409: deleting the team would destroy removed databases that apps of other teams can restore.
+/// The reason of a 409: deleting the team or server would destroy removed databases that apps of other teams can restore.
 pub const REASON_RESTORABLE_DATABASES: &str = "restorable_databases";
 
 /// Implements `Debug` without the fields, for types that contain a secret.

@@ -4,6 +4,7 @@
 //! a second request; the app's row goes last. The worker deletes its files in the blob store afterwards.
 //! Its volumes are kept like removed ones.
 
+mod restorable;
 pub(crate) mod servers;
 pub(crate) mod teams;
 

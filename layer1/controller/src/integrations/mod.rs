@@ -2,6 +2,7 @@
 //! Identity providers are here too, because requests to them need the egress policy.
 
 pub(crate) mod backup;
+pub(crate) mod backup_setup;
 pub(crate) mod builds;
 pub(crate) mod compose;
 pub(crate) mod deploy_hooks;

@@ -48,6 +48,8 @@ pub(crate) struct Audience {
     pub(crate) teams: Vec<String>,
     /// These stand for their current teams. Of the system apps, only database servers belong to a team.
     pub(crate) apps: Vec<String>,
+    /// The name of a database server, which counts as one of `apps`.
+    pub(crate) server: Option<String>,
 }
 
 #[derive(Debug)]
@@ -143,13 +145,13 @@ pub(crate) async fn append(
          INSERT INTO audit_entries (id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash, teams) \
          VALUES ($1, $2, $3, $4, $5, $6, $7::text::uuid, $8, $9, $10, $11, ARRAY( \
            SELECT name FROM teams WHERE $12 UNION SELECT unnest($13::text[]) \
-           UNION SELECT team FROM apps WHERE id = ANY($14::text[]::uuid[]) AND team IS NOT NULL \
-             AND (meta ? $15::text OR NOT meta @> '{\"flynn-system-app\": \"true\"}')))";
+           UNION SELECT team FROM apps WHERE (id = ANY($14::text[]::uuid[]) OR name = $16::text AND deleted_at IS NULL) \
+             AND team IS NOT NULL AND (meta ? $15::text OR NOT meta @> '{\"flynn-system-app\": \"true\"}')))";
     let Stored { id, created_at, entry, .. } = stored;
     let NewEntry { actor, address, action, request, app, outcome, detail, .. } = entry;
     let values = params! {
         id, created_at, actor, address, action, request, app_id, app, outcome, detail, hash,
-        audience.is_all_teams, audience.teams, audience.apps, META_DATABASE_SERVER
+        audience.is_all_teams, audience.teams, audience.apps, META_DATABASE_SERVER, audience.server
     };
     Ok(tx.execute(&tx.prepare_cached(insert).await?, values).await.map(drop)?)
 }

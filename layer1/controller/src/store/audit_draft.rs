@@ -50,6 +50,7 @@ pub(crate) struct State {
     /// The teams whose objects the request concerns, by name or through one of their apps.
     pub(crate) teams: Vec<String>,
     pub(crate) apps: Vec<AppId>,
+    pub(crate) server: Option<String>,
     /// Notes that no entry contains yet.
     pub(crate) notes: Map<String, Value>,
     pub(crate) is_recorded: bool,
@@ -111,6 +112,7 @@ impl Draft {
             AuditScope::AllTeamsAudit => audience.is_all_teams = true,
             AuditScope::TeamAudit => {
                 audience.teams.clone_from(&state.teams);
+                audience.server.clone_from(&state.server);
                 audience.apps.extend(state.apps.iter().chain(&entry.app_id).map(AppId::to_string));
             }
         }

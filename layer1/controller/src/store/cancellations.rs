@@ -15,7 +15,7 @@ pub(crate) fn cause(user: &str) -> String {
 }
 
 /// Who has canceled a finished operation. The request itself is deleted with the task.
-pub(super) fn requester_in(error: &str) -> Option<String> {
+pub(crate) fn requester_in(error: &str) -> Option<String> {
     error.lines().next()?.strip_prefix(CAUSE_PREFIX).map(str::to_owned)
 }
 

@@ -23,6 +23,16 @@ pub(crate) async fn record(change: &Change<'_>, app: &AppId, team: &str) -> Resu
     Ok(())
 }
 
+/// Records that the team of the server that a database is about to leave has had its current password.
+pub(crate) async fn record_server(change: &Change<'_>, resource: &Resource) -> Result<()> {
+    let Some(fingerprint) = fingerprint(resource) else { return Ok(()) };
+    let query = "UPDATE resources SET former_teams = former_teams || jsonb_build_object(server.team, $2::text) \
+         FROM apps AS server, apps AS owner WHERE resources.id = $1::text::uuid AND owner.id = resources.owner_id \
+           AND server.name = resources.server AND server.deleted_at IS NULL AND server.team <> owner.team";
+    let id = rows::text_of(resource.id.as_ref());
+    execute(change.tx(), query, params! { id, fingerprint }).await
+}
+
 /// The exposed databases of an app, or of all apps. A server should be in the team of the database's owner, and a team
 /// with an attached app is entitled to the password.
 pub(crate) async fn exposed(db: &impl Db, app: Option<&AppId>) -> Result<Vec<ExposedDatabase>> {

@@ -165,10 +165,39 @@ async fn a_cancellation_stops_a_deployment_that_hangs() {
 }
 
 #[tokio::test]
+async fn a_cancellation_whose_undo_fails_is_a_failure() {
+    let cluster = prepare().await;
+    enable(&cluster, &bucket("wal")).await;
+    let running = start(&cluster, &bucket("slow")).await;
+    await_verification(&cluster).await;
+    cluster.scheduler.set_rule(|release| match release.env["BACKUP_TO"].as_str() {
+        "s3://wal" => JobBehaviour::Crash,
+        _ => JobBehaviour::Work,
+    });
+    cancel(&cluster, &running.id).await;
+    let failed = finish(&cluster, running).await;
+    assert_eq!(failed.state(), "failed", "{failed:#?}");
+    assert!(failed.error.as_ref().unwrap().contains("could not be undone"), "{failed:#?}");
+}
+
+#[tokio::test]
+async fn settings_that_somebody_has_changed_since_are_not_reverted() {
+    let cluster = prepare().await;
+    let running = start(&cluster, &bucket("slow")).await;
+    await_verification(&cluster).await;
+    let newer = json!({"set": {"BACKUP_KEEP_DAYS": "99"}}).to_string();
+    cluster.patch(&format!("/apps/{APP}/env"), &newer).await.ok();
+    let failed = finish(&cluster, running).await;
+    let state = state(&cluster).await;
+    assert!(state["env"]["BACKUP_KEEP_DAYS"] == "99" && state["jobs"] == 1, "{state}");
+    assert!(says(&failed, "were not restored") && failed.error.is_some(), "{failed:#?}");
+}
+
+#[tokio::test]
 async fn a_new_key_for_the_same_storage_cannot_be_canceled_and_a_stopped_service_stays_stopped() {
     let cluster = prepare().await;
     enable(&cluster, &bucket("wal")).await;
-    let slow = json!({"set": {"BACKUP_TO": "s3://slow"}}).to_string();
+    let slow = json!({"set": {"BACKUP_TO": "s3://slow/"}}).to_string();
     cluster.patch(&format!("/apps/{APP}/env"), &slow).await.ok();
     let request = BackupSetupRequest { keys: vec![new_key()], ..bucket("slow") };
     let running = start(&cluster, &request).await;

@@ -455,6 +455,35 @@ async fn only_a_server_without_resources_is_deleted() {
 }
 
 #[tokio::test]
+async fn only_a_cluster_admin_destroys_the_removed_database_of_another_team() {
+    let world = World::start().await;
+    let cluster = &world.cluster;
+    let former = cluster.user("former", "admin", On::Team("red")).await;
+    let owner = cluster.user("owner", "admin", On::Team("green")).await;
+    let mut paths = Vec::new();
+    for app in ["shop", "bank"] {
+        let added = world.add(app, json!({})).await.unwrap();
+        paths.push(format!("/database-servers/{}", world.server(&added).await.name));
+        cluster.api().move_app(app, "green").await.unwrap();
+        world.change(app, OperationKind::Remove, &added).await;
+    }
+    let server = paths[0].as_str();
+    for path in [server, &format!("{server}?confirm=true")] {
+        let refused = former.delete(path).await;
+        assert!(refused.status == 409 && !refused.body.contains("shop"), "{refused:?}");
+    }
+    for (path, app) in [(server, "shop"), ("/teams/blue", "bank")] {
+        let refused = cluster.delete(path).await;
+        assert!(refused.status == 409 && refused.body.contains(app), "{refused:?}");
+        assert_eq!(cluster.delete(&format!("{path}?confirm=true")).await.status, 200);
+        let entry = owner.get("/audit?count=1").await.ok()[0].take();
+        assert_eq!(entry["request"], format!("DELETE {path}"));
+    }
+    let entry = former.get("/audit?count=1").await.ok().to_string();
+    assert!(entry.contains("destroyed") && !entry.contains("shop"), "{entry}");
+}
+
+#[tokio::test]
 async fn a_server_is_deleted_when_its_removed_databases_have_expired() {
     let world = World::start().await;
     let (cluster, api) = (&world.cluster, world.cluster.api());

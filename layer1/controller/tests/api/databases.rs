@@ -136,6 +136,9 @@ async fn an_empty_server_continues_alone_only_after_the_data_is_given_up() {
         assert!(refused.body.contains(&format!("in volume {} on host2.", id(2))), "{refused:?}");
         call(Method::PUT, "/apps/cache/volumes/x/decommission", json!({"id": id(2)})).await;
         assert_eq!(alone().await.status, 200);
+        let query = "SELECT teams FROM audit_entries WHERE request = 'POST /databases/cache/alone'";
+        let entry = database.pool().client().await.unwrap().query_one(query, &[]).await.unwrap();
+        assert_eq!(entry.get::<_, Vec<String>>("teams"), ["default"]);
         tasks.shutdown(DEADLINE).await;
     }
 }

@@ -134,6 +134,8 @@ async fn continuous_backup_is_turned_on_and_off() {
 
     let complete = turn("on", "s3://wal").await.location;
     assert_eq!(await_setup(&site).await, complete);
+    let stale = turn("on", "s3://other").await;
+    assert!(stale.body.contains("already on"), "{}", stale.status);
     assert_eq!(site.cluster.env(APP).await["BACKUP_TO"], "s3://wal");
     assert_eq!(jobs().await, 1);
     assert!(!admin.get(PAGE).await.body.contains("latest change"));

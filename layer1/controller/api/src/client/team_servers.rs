@@ -38,4 +38,10 @@ impl Client {
         let request = Request::new(Method::DELETE, &path(&["database-servers", name]));
         self.http.call::<Ignored>(request).await.map(drop)
     }
+
+    /// Like [`Self::delete_team_server`], even if that destroys removed databases of other teams' apps. Only a cluster
+    /// admin can confirm that.
+    pub async fn delete_team_server_confirmed(&self, name: &str) -> Result<(), ClientError> {
+        self.http.delete(&format!("{}?confirm=true", path(&["database-servers", name]))).await
+    }
 }

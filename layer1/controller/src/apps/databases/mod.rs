@@ -42,7 +42,7 @@ pub(crate) async fn fail_over(
     JsonBody(request): JsonBody<FailoverRequest>,
 ) -> Result<()> {
     let chain = chain(&controller, &service).await?;
-    forward(primary(&chain)?, "/failover", &request).await
+    forward(&service, primary(&chain)?, "/failover", &request).await
 }
 
 /// The address of the primary. Fails for a service that is not a database.
@@ -89,7 +89,7 @@ pub(crate) async fn continue_alone(
     }
     audit::note("server", &chosen.id);
     audit::note("accept_loss", accept_loss);
-    forward(chosen, "/alone", &AloneRequest { accept_loss }).await
+    forward(&service, chosen, "/alone", &AloneRequest { accept_loss }).await
 }
 
 /// The hosts of a database's servers, the primary's first; none if they are unknown.
@@ -142,7 +142,8 @@ async fn chain(controller: &Controller, service: &str) -> Result<Chain> {
 }
 
 /// Forwards a request and returns the server's result.
-async fn forward(server: &Server, path: &str, body: &impl Serialize) -> Result<()> {
+async fn forward(service: &str, server: &Server, path: &str, body: &impl Serialize) -> Result<()> {
+    audit::set_server(service);
     let failed = |error: ClientError| match error.api() {
         Some(refusal) => Error::Api(ApiError::conflict(refusal.message.clone())),
         None => {

@@ -5,8 +5,10 @@ use std::time::Duration;
 use appliance_api::driver::ClusterState;
 use axum::extract::Path;
 use controller_api::{App, META_DATABASE_REMOVED};
-use kit_http::ApiError;
+use kit_http::{ApiError, Query};
 
+use super::restorable::{Guard, Options};
+use crate::apps::resources::servers::removed::Servers;
 use crate::apps::resources::servers::{self, endpoints, has_own_providers, names};
 use crate::apps::resources::{engines, provisioning};
 use crate::error::{Error, Result};
@@ -51,7 +53,7 @@ async fn delete_unused(controller: &Controller, is_sweep: bool) -> Result<()> {
         if app.meta.contains_key(META_DATABASE_REMOVED) {
             result = result.and(delete_marked(controller, &app).await);
         } else if is_sweep && is_unused(controller, &app).await? {
-            result = result.and(mark(controller, &app, Some(GRACE)).await);
+            result = result.and(mark(controller, &app, Some(GRACE), None).await);
         }
     }
     result
@@ -80,6 +82,7 @@ pub(crate) async fn delete(
     controller: Controller,
     caller: Caller,
     Path(name): Path<String>,
+    Query(options): Query<Options>,
 ) -> Result<()> {
     let client = controller.client().await?;
     let server = endpoints::find_own(&client, &caller, &name).await?;
@@ -93,21 +96,31 @@ pub(crate) async fn delete(
         return Err(ApiError::conflict(text).into());
     }
     drop(client);
+    let servers = Servers { team: server.team_name().to_owned(), name: Some(name) };
+    let guard = Guard::new(&controller, &caller, servers, &options).await?;
     let work = {
         let controller = controller.clone();
-        async move { delete_empty(&controller, &server).await }
+        async move {
+            mark(&controller, &server, None, Some(&guard)).await?;
+            delete_marked(&controller, &server).await
+        }
     };
     controller.finish("delete database server", work).await
 }
 
 /// Deletes a server that has no resources, with all its data.
 pub(crate) async fn delete_empty(controller: &Controller, server: &App) -> Result<()> {
-    mark(controller, server, None).await?;
+    mark(controller, server, None, None).await?;
     delete_marked(controller, server).await
 }
 
 /// Keeps the server from getting databases. With `grace`, a server that is awaited is left alone.
-async fn mark(controller: &impl Backends, server: &App, grace: Option<Duration>) -> Result<()> {
+async fn mark(
+    controller: &impl Backends,
+    server: &App,
+    grace: Option<Duration>,
+    guard: Option<&Guard>,
+) -> Result<()> {
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let (id, name) = (store::apps::id(server)?, &server.name);
@@ -124,6 +137,9 @@ async fn mark(controller: &impl Backends, server: &App, grace: Option<Duration>)
             "the server {name} is not empty (databases: {count}): remove or move them first"
         );
         return Err(ApiError::conflict(text).into());
+    }
+    if let Some(guard) = guard {
+        guard.check(&change).await?;
     }
     store::team_servers::mark_removed(&change, &id).await?;
     Ok(change.commit().await?)

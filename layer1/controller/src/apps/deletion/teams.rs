@@ -2,37 +2,30 @@
 
 use access::Role;
 use axum::extract::Path;
-use controller_api::{DEFAULT_TEAM, REASON_RESTORABLE_DATABASES};
+use controller_api::DEFAULT_TEAM;
 use kit_http::{ApiError, Json, Query};
-use serde::Deserialize;
 use serde_json::Value;
 
-use crate::apps::resources::servers::removed;
+use super::restorable::{Guard, Options};
+use crate::apps::resources::servers::removed::Servers;
 use crate::error::{Error, Result};
 use crate::identity::accounts::{begin, done, scope};
-use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::state::Controller;
 use crate::store;
-
-#[derive(Deserialize)]
-pub(crate) struct Options {
-    #[serde(default)]
-    confirm: bool,
-}
 
 /// `DELETE /teams/T`
 pub(crate) async fn delete(
     controller: Controller,
     caller: Caller,
     Path(name): Path<String>,
-    Query(Options { confirm }): Query<Options>,
+    Query(options): Query<Options>,
 ) -> Result<Json<Value>> {
     if name == DEFAULT_TEAM {
         return Err(Error::invalid(format!("the team {name:?} cannot be deleted")));
     }
-    // The servers are queried before any lock is taken, because they may be slow.
-    let expired = removed::expired(&controller, &name).await?;
+    let servers = Servers { team: name.clone(), name: None };
+    let guard = Guard::new(&controller, &caller, servers, &options).await?;
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(&caller)).await?;
     let scope = scope::team(change.tx(), &caller, &name, Role::Admin).await?;
@@ -56,12 +49,9 @@ pub(crate) async fn delete(
         );
         return Err(ApiError::conflict(text).into());
     }
-    let restorable = removed::of_other_teams(change.tx(), &name).await?;
-    // The controller deletes marked servers within seconds, with the removed databases that they keep.
-    for server in store::team_servers::list(change.tx()).await? {
-        if server.team_name() != name {
-            continue;
-        }
+    let mut servers = store::team_servers::list(change.tx()).await?;
+    servers.retain(|server| server.team_name() == name);
+    for server in &servers {
         if !store::team_servers::resources(change.tx(), &server.name).await?.is_empty() {
             let text = format!(
                 "team {name:?} still has databases on its server {}: remove them, or move them to the teams of their apps",
@@ -69,19 +59,12 @@ pub(crate) async fn delete(
             );
             return Err(ApiError::conflict(text).into());
         }
-        store::team_servers::mark_removed(&change, &store::apps::id(&server)?).await?;
     }
-    let restorable = restorable.iter().filter(|it| !expired.contains(&it.record.id));
-    let lost = Vec::from_iter(restorable.map(|it| format!("{} ({})", it.app, it.record.provider)));
-    if !confirm && !lost.is_empty() {
-        let text = format!(
-            "deleting team {name:?} would destroy removed databases that apps of other teams can still restore: {}. \
-             Restore and move them first, or confirm with `flynn team remove {name} --yes`",
-            lost.join(", ")
-        );
-        return Err(ApiError::conflict(text).with_reason(REASON_RESTORABLE_DATABASES).into());
+    guard.check(&change).await?;
+    // The controller deletes marked servers within seconds, with the removed databases that they keep.
+    for server in &servers {
+        store::team_servers::mark_removed(&change, &store::apps::id(server)?).await?;
     }
-    audit::note("destroyed", Some(&lost).filter(|it| !it.is_empty()));
     store::teams::delete(&change, &name).await?;
     change.commit().await?;
     Ok(done())

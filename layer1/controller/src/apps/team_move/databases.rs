@@ -26,7 +26,10 @@ pub(super) async fn secure(
     for database in exposed.iter_mut() {
         let mut kinds = Vec::new();
         if request.move_databases && database.can_move() {
-            database.server_team = None;
+            // Its server has had the current password, also after a rotation.
+            let team =
+                database.server_team.take().filter(|it| !database.password_teams.contains(it));
+            database.password_teams.extend(team);
             kinds.push(Move);
         }
         if request.rotate_passwords && !database.password_teams.is_empty() {

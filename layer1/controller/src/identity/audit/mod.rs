@@ -10,7 +10,7 @@ use serde::Deserialize;
 
 pub(crate) use self::recorder::{
     Recorder, add_apps, add_team, as_platform, note, set_action, set_actor, set_app, set_app_id,
-    set_failed, set_unaudited,
+    set_failed, set_server, set_unaudited,
 };
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;

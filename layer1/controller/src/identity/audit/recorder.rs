@@ -80,6 +80,13 @@ pub(crate) fn add_apps<'a>(apps: impl IntoIterator<Item = &'a AppId>) {
     }
 }
 
+/// Like [`add_apps`], for the database server of this name. The handler needs no database for it.
+pub(crate) fn set_server(name: &str) {
+    if let Some(draft) = current() {
+        draft.state.lock().server = Some(name.to_owned());
+    }
+}
+
 /// Replaces the endpoint's summary, if the endpoint serves several actions.
 pub(crate) fn set_action(action: &'static str) {
     if let Some(draft) = current() {

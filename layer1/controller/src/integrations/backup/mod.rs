@@ -12,7 +12,6 @@ pub(crate) mod outcome;
 mod resources;
 pub(crate) mod restores;
 pub(crate) mod schedule;
-pub(crate) mod setup;
 pub(crate) mod volumes;
 
 use axum::body::Body;

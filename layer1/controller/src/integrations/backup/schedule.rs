@@ -214,18 +214,18 @@ fn validate(BackupScheduleUpdate { settings, variables }: &BackupScheduleUpdate)
     Ok(())
 }
 
-pub(super) fn is_line(text: &str) -> bool {
+pub(crate) fn is_line(text: &str) -> bool {
     text.len() <= MAX_TEXT && !text.contains(char::is_control)
 }
 
-pub(super) fn is_bucket(location: &str) -> bool {
+pub(crate) fn is_bucket(location: &str) -> bool {
     let place = location.strip_prefix(BUCKET_SCHEME).filter(|place| is_line(place));
     let bucket = place.and_then(|place| place.split('/').next()).unwrap_or_default();
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     !bucket.is_empty() && bucket.bytes().all(is_name)
 }
 
-pub(super) fn check_variables(variables: &BTreeMap<String, String>) -> Result<()> {
+pub(crate) fn check_variables(variables: &BTreeMap<String, String>) -> Result<()> {
     if variables.iter().all(|(name, value)| BUCKET_VARIABLES.contains(&&**name) && is_line(value)) {
         return Ok(());
     }

@@ -4,7 +4,8 @@ use controller_api as api;
 
 use super::row::{Cheap, ClusterAudit, Row, Unaudited, delete, get, post, put};
 use crate::identity::auth::Rule::ClusterAdmin;
-use crate::integrations::backup::{schedule, setup};
+use crate::integrations::backup::schedule;
+use crate::integrations::backup_setup;
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
 
@@ -28,7 +29,7 @@ pub(super) fn rows() -> Vec<Row> {
         post("/backup/schedule/drills", ClusterAdmin, ClusterAudit, Cheap, schedule::run_drill, "Queue a backup drill")
             .note("The run belongs to the app `controller`.")
             .returns::<api::Run>(),
-        post("/backup/setups", ClusterAdmin, ClusterAudit, Cheap, setup::start, "Enable the continuous backup")
+        post("/backup/setups", ClusterAdmin, ClusterAudit, Cheap, backup_setup::start, "Enable the continuous backup")
             .note("Starts an operation, which restores the previous settings if the new ones do not work. One runs at a time: the same request returns it, and others get status 409.")
             .takes::<api::BackupSetupRequest>()
             .extension(Decoding::SyntaxErrors)

@@ -3,9 +3,7 @@
 use controller_api as api;
 use controller_api::Role::{Admin, Viewer};
 
-use super::row::{
-    Cheap, ClusterAudit, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post,
-};
+use super::row::{Cheap, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post};
 use crate::apps::resources::backups;
 use crate::apps::resources::servers::endpoints;
 use crate::apps::{databases, deletion};
@@ -27,15 +25,16 @@ pub(super) fn rows() -> Vec<Row> {
             .returns::<api::TeamServer>(),
         delete("/database-servers/{name}", Authenticated, TeamAudit, Cheap, deletion::servers::delete, "Delete a team's server")
             .note("It must have no resources. The removed databases that it keeps are destroyed.")
+            .query::<bool>("confirm", "Also destroy those that apps of other teams can restore. Only a cluster admin can confirm")
             .checks(Admin, "the team"),
         post("/database-servers/{name}/start", ClusterAdmin, TeamAudit, Cheap, endpoints::start, "Start a team's server")
             .returns::<api::TeamServer>(),
         get("/databases/{service}", ClusterAdmin, Unaudited, Cheap, databases::get, "Describe the servers")
             .returns::<api::DatabaseCluster>(),
-        post("/databases/{service}/failover", ClusterAdmin, ClusterAudit, Cheap, databases::fail_over, "Fail over")
+        post("/databases/{service}/failover", ClusterAdmin, TeamAudit, Cheap, databases::fail_over, "Fail over")
             .takes::<appliance_api::driver::FailoverRequest>()
             .extension(Decoding::SyntaxErrors),
-        post("/databases/{service}/alone", ClusterAdmin, ClusterAudit, Cheap, databases::continue_alone, "Continue with one server")
+        post("/databases/{service}/alone", ClusterAdmin, TeamAudit, Cheap, databases::continue_alone, "Continue with one server")
             .takes::<databases::Alone>()
             .extension(Decoding::SyntaxErrors),
         get("/databases/{service}/backups", Authenticated, Unaudited, Cheap, backups::get, "List backups")

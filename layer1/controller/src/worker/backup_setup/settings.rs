@@ -1,5 +1,7 @@
 //! Where the backup service's release has the settings of a request.
 
+use std::path::Path;
+
 use controller_api::{
     App, BackupSetupRequest, CONTINUOUS_BACKUP_PROCESS as PROCESS, Mount, Release,
 };
@@ -72,9 +74,19 @@ impl Settings {
     /// Whether these settings encrypt the storage of `previous` with a key that it lacks. After their first file, the
     /// service refuses that storage with the previous settings.
     pub(super) fn locks_out(&self, previous: &Self) -> bool {
-        self.get(LOCATION) == previous.get(LOCATION)
-            && self.mounts == previous.mounts
+        self.storage() == previous.storage()
             && self.keys().next().is_some_and(|key| previous.keys().all(|known| known != key))
+    }
+
+    /// Whether they differ at most in whether the service runs.
+    pub(super) fn has_same_release(&self, other: &Self) -> bool {
+        self.variables == other.variables && self.mounts == other.mounts
+    }
+
+    /// The location and the host's directories. Paths are equal despite repeated or trailing slashes.
+    fn storage(&self) -> Vec<&Path> {
+        let directories = self.mounts.iter().map(|mount| mount.target.as_str());
+        directories.chain([self.get(LOCATION)]).map(Path::new).collect()
     }
 
     fn keys(&self) -> impl Iterator<Item = &str> {

@@ -120,6 +120,16 @@ impl Run<'_> {
             }
             return Ok(self.commit(change, POLL).await?);
         };
+        let current = Settings::read(change.tx(), &edit.app).await?;
+        if !current.has_same_release(&progress.previous)
+            && !current.has_same_release(&self.operation.wanted())
+        {
+            self.warn(format!(
+                "The previous settings were not restored, because somebody has changed {APP} since. Check `flynn pg backups`."
+            ));
+            self.fail_cancellation();
+            return Ok(self.commit(change, Next::Finish).await?);
+        }
         if !progress.previous.is_enabled {
             scaling::stop_all(&mut change, &store::apps::id(&edit.app)?).await?;
         }

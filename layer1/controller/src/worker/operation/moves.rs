@@ -386,6 +386,7 @@ impl Run<'_> {
         let before = self.operation.progress.before.as_ref().ok_or(Error::NotFound)?;
         let provider = &self.operation.report.provider;
         let env = moves::variables(provider, before, source.as_deref(), target.as_deref())?;
+        store::former_teams::record_server(&change, &resource).await?;
         let resource = Resource { env, ..resource };
         let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
         store::resources::update_env(&change, &id, &resource).await?;

@@ -90,6 +90,7 @@ impl Run<'_> {
             self.unlink(&mut change).await?;
         } else if self.operation.progress.has_created && is_used {
             self.warn("The new resource was kept, because an app uses it.");
+            self.fail_cancellation();
             return Ok(self.commit(change, Next::Finish).await?);
         } else if self.operation.progress.has_created {
             drop(change);

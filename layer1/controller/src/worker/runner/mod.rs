@@ -161,8 +161,20 @@ impl<'a, O: Operation> Run<'a, O> {
         };
         tracing::warn!(cause, subject = self.subject, "giving up a stage of an operation");
         *self.operation.fields().attempts = 0;
+        if cancel == Cancel::TooLate {
+            self.fail_cancellation();
+        }
         let next = undo(self, &truncated(&cause));
         self.commit(change, next).await
+    }
+
+    /// If the operation is being undone after a cancellation, it ends as a failure instead, because some changes stay.
+    pub(super) fn fail_cancellation(&mut self) {
+        if let Some(user) = self.operation.error().as_deref().and_then(cancellations::requester_in)
+        {
+            let error = format!("the changes could not be undone after the cancellation by {user}");
+            *self.operation.fields().error = Some(error);
+        }
     }
 
     /// Begins a transaction that fails if another worker has taken over.
@@ -215,7 +227,7 @@ impl<'a, O: Operation> Run<'a, O> {
     }
 
     fn record_result(&mut self, is_canceled: bool) {
-        let error = self.operation.error();
+        let error = self.operation.fields().error.clone().or_else(|| self.operation.error());
         if is_canceled && error.is_none() {
             self.warn(TOO_LATE);
         }

@@ -188,6 +188,25 @@ async fn a_cancellation_interrupts_a_copy_and_a_deployment() {
     is_undone(started).await;
 }
 
+#[tokio::test]
+async fn a_fork_whose_resource_is_kept_is_not_reported_as_canceled() {
+    let cluster = TestCluster::start().await;
+    let api = cluster.api();
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let dumping = world.provider().pause_before(Call::Dump);
+    let started = world.start(&world.owner, &world.request(Fork)).await;
+    dumping.reached().await;
+    let id = api.operation(&world.owner, &started.id).await.unwrap().resource.unwrap();
+    let url = &api.resource("postgres", &id).await.unwrap().env["DATABASE_URL"];
+    let variables = serde_json::json!({"set": {"COPY": url}}).to_string();
+    cluster.patch(&format!("/apps/{}/env", world.owner), &variables).await.ok();
+    eventually("the app uses it", async || cluster.env(&world.owner).await.contains_key("COPY"))
+        .await;
+    cancel(&cluster, &started.id).await;
+    let done = world.follow(started).await;
+    assert!(done.error.as_ref().unwrap().contains("could not be undone"), "{done:?}");
+}
+
 async fn check_result(world: &World<'_>, app: &str, done: &Operation, context: &str) {
     let (cluster, old) = (world.cluster, world.resource.external_id.as_str());
     let (databases, attached) =

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use controller_api::{Provider, RemovedResource};
+use controller_api::{App, Provider, RemovedResource};
 use futures_util::StreamExt as _;
 use kit_pg::GenericClient;
 
@@ -57,14 +57,25 @@ pub(crate) async fn merge(
 /// A removed database on the server of another team than its app's.
 pub(crate) struct Foreign {
     pub(crate) record: Placed,
-    /// The name of its owner, which may have been deleted.
-    pub(crate) app: String,
+    /// Its owner, which may have been deleted.
+    pub(crate) app: App,
+}
+
+/// Selects servers of one team.
+pub(crate) struct Servers {
+    pub(crate) team: String,
+    /// `None` selects all.
+    pub(crate) name: Option<String>,
 }
 
 /// The databases of other teams' apps that were removed from a team's servers. Some may have [`expired`].
-pub(crate) async fn of_other_teams(db: &impl GenericClient, team: &str) -> Result<Vec<Foreign>> {
+pub(crate) async fn of_other_teams(
+    db: &impl GenericClient,
+    Servers { team, name }: &Servers,
+) -> Result<Vec<Foreign>> {
     let mut servers = super::list(db).await?;
-    servers.retain(|server| server.team_name() == team);
+    servers
+        .retain(|it| it.team_name() == team && name.as_ref().is_none_or(|name| *name == it.name));
     let mut records = store::team_servers::removed(db, MAX_AGE).await?;
     records.retain(|it| {
         has_own_providers(&it.provider) && servers.iter().any(|server| server.name == it.server)
@@ -77,17 +88,17 @@ pub(crate) async fn of_other_teams(db: &impl GenericClient, team: &str) -> Resul
         let Some(owner) = removed.owner else { continue };
         let owner = store::apps::find_any(db, owner.as_str()).await?;
         if owner.team_name() != team {
-            found.push(Foreign { record, app: owner.name });
+            found.push(Foreign { record, app: owner });
         }
     }
     Ok(found)
 }
 
 /// The IDs of the records among [`of_other_teams`] whose data their server has destroyed.
-pub(crate) async fn expired(controller: &impl Backends, team: &str) -> Result<Vec<String>> {
+pub(crate) async fn expired(controller: &impl Backends, servers: &Servers) -> Result<Vec<String>> {
     let client = controller.client().await?;
     let mut requests = Vec::new();
-    for Foreign { record, .. } in of_other_teams(&client, team).await? {
+    for Foreign { record, .. } in of_other_teams(&client, servers).await? {
         let server = super::find(&client, &record.server).await?;
         requests.push(async move {
             let kept = kept_on(controller, server, BTreeSet::from([record.external_id])).await;

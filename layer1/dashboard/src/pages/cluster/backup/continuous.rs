@@ -108,6 +108,10 @@ async fn turn_on(Api(api): Api, fields: Fields) -> Result<Done> {
     if !entered.clone().all(|key| key.starts_with("AGE-SECRET-KEY-1")) {
         return Err(Error::field("identity", "Enter the line that begins with AGE-SECRET-KEY-1."));
     }
+    // A stale page must not replace settings that work.
+    if api.app_status(APP).await?.jobs.desired > 0 {
+        return Err(Error::invalid("Continuous backup is already on."));
+    }
     let generated = fields.has("generate_key").then(super::generate_key).transpose()?;
     let generated = generated.map(|(private, _)| private);
     let request = BackupSetupRequest {

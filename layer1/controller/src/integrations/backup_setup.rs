@@ -11,7 +11,7 @@ use kit_http::{ApiError, Json};
 use kit_ids::OperationId;
 use kit_storage::{BUCKET_SCHEME, Storage};
 
-use super::schedule::{check_variables, is_bucket, is_line};
+use super::backup::schedule::{check_variables, is_bucket, is_line};
 use crate::apps::hold;
 use crate::apps::releases::Author;
 use crate::error::{Error, Result, optional};
