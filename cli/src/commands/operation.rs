@@ -86,8 +86,8 @@ async fn cancel(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let requested = controller.cancel_operation(id).await.map_err(failed)?;
-    let name = format!("{} on {}", requested.action, requested.target());
-    context.stderr(format!("Canceling {name}."))?;
+    let name = format!("the operation on {} ({})", requested.target(), requested.action);
+    context.stderr(format!("Requested to cancel {name}."))?;
     let finished = follow(controller, requested, context).await?;
     if json {
         context.json(&finished)?;

@@ -113,7 +113,8 @@ async fn a_cancellation_succeeds_only_if_it_has_ended_the_operation() {
     };
     let (canceled, ()) = tokio::join!(user.flynn(&words), release);
     assert!(
-        canceled.status == 0 && canceled.err.ends_with("Canceled add postgres on shop.\n"),
+        canceled.status == 0
+            && canceled.err.ends_with("Canceled the operation on shop (add postgres).\n"),
         "{canceled:?}"
     );
     assert_eq!(api.app_resources("shop").await.unwrap(), []);

@@ -15,7 +15,7 @@ const UNITS: [(char, u64); 5] =
 /// Why a duration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
-    #[error("expected a duration such as 90s, 15m or 2h")]
+    #[error("expected a duration such as 90s, 1h30m or 7d")]
     Syntax,
     #[error("expected a duration with its unit, such as 30m, 12h or 90d")]
     MissingUnit,

@@ -23,7 +23,8 @@ fn the_dashboard_works_in_a_browser() {
 fn run_steps(steps: &[&str]) {
     on_platform("browsed", async |platform| {
         let modules = std::env::var_os("FLYNN_TEST_NODE_MODULES");
-        let modules = modules.context("set FLYNN_TEST_NODE_MODULES=$(script/fetch/browser-packages)")?;
+        let modules =
+            modules.context("set FLYNN_TEST_NODE_MODULES=$(script/fetch/browser-packages)")?;
         let mut words = platform.bootstrap_output.split_whitespace();
         let link = words.find(|word| word.contains("/setup#")).context("no setup link")?;
         // Chromium runs in the host's network. The steps serve a registry, which builds could not reach there.

@@ -25,8 +25,7 @@ fn programs() -> Option<PathBuf> {
     let root = std::env::var_os("FLYNN_TEST_ETCD_ROOT").filter(|root| !root.is_empty());
     if root.is_none() {
         // Written past the test harness, which captures `eprintln!`.
-        let line =
-            "\nskipped: FLYNN_TEST_ETCD_ROOT is not set; script/fetch/debian-package prints its value\n";
+        let line = "\nskipped: FLYNN_TEST_ETCD_ROOT is not set; script/fetch/debian-package prints its value\n";
         std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
     }
     root.map(|root| PathBuf::from(root).join("usr/bin"))

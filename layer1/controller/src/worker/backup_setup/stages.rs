@@ -182,7 +182,8 @@ impl Run<'_> {
 
     fn end_reverted(&mut self) -> Next {
         let location = &self.operation.report.location;
-        self.warn(format!("Backups to {location} failed; the previous settings were restored."));
+        let result = if self.canceled_by.is_some() { "were not enabled" } else { "failed" };
+        self.warn(format!("Backups to {location} {result}; the previous settings were restored."));
         if self.operation.has_new_key() {
             self.warn("Keep the new key. If it has already encrypted a file, backups to this location fail until you enable them with it.");
         }

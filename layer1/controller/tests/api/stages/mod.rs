@@ -221,8 +221,10 @@ impl<'a> Rounds<'a> {
     /// What holds for every finished operation.
     async fn check(&self, round: &Round, id: OperationId, is_requested: bool) -> Outcome {
         let db = self.cluster.database.pool().client().await.unwrap();
-        let query =
-            format!("SELECT report::text, progress IS NULL OR report ? 'undoable_until' FROM {} WHERE id = '{id}'", self.table);
+        let query = format!(
+            "SELECT report::text, progress IS NULL OR report ? 'undoable_until' FROM {} WHERE id = '{id}'",
+            self.table
+        );
         let row = db.query_one(&query, &[]).await.unwrap();
         let text: String = row.get(0);
         let report: Value = serde_json::from_str(&text).unwrap();
