@@ -2,6 +2,8 @@
 
 pub(crate) mod secret;
 
+use controller_api::{ClientError, REASON_RESTORABLE_DATABASES};
+
 use crate::context::Context;
 use crate::error::Error;
 
@@ -23,4 +25,23 @@ impl Context<'_> {
             }
         }
     }
+}
+
+/// Whether a deletion was refused for the removed databases of other teams, and the user confirms it on a terminal.
+pub(crate) fn confirms_destruction(
+    result: &Result<(), ClientError>,
+    action: &str,
+    context: &mut Context<'_>,
+) -> Result<bool, Error> {
+    let Some(error) = result.as_ref().err().and_then(ClientError::api) else { return Ok(false) };
+    if error.reason() != Some(REASON_RESTORABLE_DATABASES)
+        || !context.environment.reads_from_terminal
+    {
+        return Ok(false);
+    }
+    context.warn([&error.message])?;
+    if !context.confirm(&format!("{action} and destroy these databases?"))? {
+        return Err(Error::msg("cancelled: nothing was deleted"));
+    }
+    Ok(true)
 }

@@ -2,15 +2,15 @@
 
 mod app_move;
 
-use controller_api::{REASON_RESTORABLE_DATABASES, Role, Team};
-use kit_http::ClientError;
+use controller_api::{Role, Team};
 use kit_terminal::Table;
 
 use crate::account;
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::prompt::confirms_destruction;
 
 pub(crate) type Args = Listing<Action>;
 
@@ -124,25 +124,6 @@ async fn delete(
     }
     result?;
     context.stderr(format!("Deleted team {team}."))
-}
-
-/// Whether a deletion was refused for the removed databases of other teams, and the user confirms it on a terminal.
-pub(super) fn confirms_destruction(
-    result: &std::result::Result<(), ClientError>,
-    action: &str,
-    context: &mut Context<'_>,
-) -> Result<bool> {
-    let Some(error) = result.as_ref().err().and_then(ClientError::api) else { return Ok(false) };
-    if error.reason() != Some(REASON_RESTORABLE_DATABASES)
-        || !context.environment.reads_from_terminal
-    {
-        return Ok(false);
-    }
-    context.warn([&error.message])?;
-    if !context.confirm(&format!("{action} and destroy these databases?"))? {
-        return Err(Error::msg("cancelled: nothing was deleted"));
-    }
-    Ok(true)
 }
 
 /// A former member keeps the roles on single apps of the team.
