@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
+use kit_units::parse_binary_size;
 
 use crate::error::{Error, Result};
 
@@ -58,6 +59,23 @@ impl Fields {
     /// `expected` completes the message "Enter …".
     pub(crate) fn parse<T: FromStr>(&self, name: &str, expected: &str) -> Result<T> {
         self.required(name)?.parse().map_err(|_| Error::field(name, format!("Enter {expected}.")))
+    }
+
+    /// Like [`parse`](Self::parse), for a field that may be empty.
+    pub(crate) fn parse_optional<T: FromStr>(
+        &self,
+        name: &str,
+        expected: &str,
+    ) -> Result<Option<T>> {
+        self.optional(name).map(|_| self.parse(name, expected)).transpose()
+    }
+
+    /// A number of bytes, or `None` for an empty field. The unit is required, as on the command line.
+    pub(crate) fn size(&self, name: &str) -> Result<Option<u64>> {
+        let Some(text) = self.optional(name) else { return Ok(None) };
+        let bytes = parse_binary_size(text).filter(|_| text.ends_with(char::is_alphabetic));
+        let bytes = bytes.and_then(|bytes| u64::try_from(bytes).ok());
+        bytes.map(Some).ok_or_else(|| Error::field(name, "Enter a size with a unit, such as 2GB."))
     }
 
     /// Whether the field was sent. A checkbox is sent only if it is checked.

@@ -44,6 +44,7 @@ pub const GLOBAL: Table = &[
     ("", &[
         ("Apps", "apps", &[("/", "", Viewer, "guide/dashboard")]),
         ("Projects", "box", &[("/projects", "", Viewer, "guide/compose")]),
+        ("Databases", "database", &[("/databases", "", Viewer, "concepts/database-servers")]),
         ("Operations", "clock", &[("/operations", "", Viewer, "reference/databases")]),
         ("Restores", "backup", &[("/restores", "", Admin, "guide/restore")]),
         ("Teams", "users", &[("/teams", "", Viewer, "guide/teams")]),
@@ -51,7 +52,6 @@ pub const GLOBAL: Table = &[
     ("Cluster", &[
         ("Hosts", "host", &[("/cluster/hosts", "", ClusterAdmin, "operating/hosts")]),
         ("Findings", "pulse", &[("/cluster/findings", "", ClusterAdmin, "operating/trouble")]),
-        ("Databases", "database", &[("/cluster/databases", "", ClusterAdmin, "concepts/database-failover")]),
         ("Backups", "backup", &[("/cluster/backups", "", ClusterAdmin, "operating/backup")]),
         ("Alerts", "bell", &[("/cluster/alerts", "", ClusterAdmin, "operating/alerts")]),
         ("Log drains", "drain", &[("/cluster/drains", "", ClusterAdmin, "guide/drains")]),

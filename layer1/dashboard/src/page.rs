@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use askama::Template;
 use axum::extract::{FromRequestParts, Path};
 use axum::response::Html;
-use controller_api::{App, Client, Role, Whoami};
+use controller_api::{App, Client, Grant, Role, Whoami};
 use http::request::Parts;
 
 use crate::action::{Fields, Secret};
@@ -137,9 +137,21 @@ impl Page {
 
     /// Whether the visitor is an admin of at least one team.
     pub(crate) fn is_team_admin(&self) -> bool {
+        self.has_admin_grant(|grant| grant.team.is_some())
+    }
+
+    pub(crate) fn is_admin_of_team(&self, team: &str) -> bool {
+        self.has_admin_grant(|grant| grant.team.as_deref() == Some(team))
+    }
+
+    pub(crate) fn is_admin_of_app(&self, app: &App) -> bool {
+        self.is_admin_of_team(app.team_name())
+            || self.has_admin_grant(|grant| grant.app.as_ref() == Some(&app.name))
+    }
+
+    fn has_admin_grant(&self, applies: impl Fn(&Grant) -> bool) -> bool {
         let mut grants = self.who.user.iter().flat_map(|user| &user.grants);
-        self.who.cluster_admin
-            || grants.any(|grant| grant.team.is_some() && grant.role >= Role::Admin)
+        self.who.cluster_admin || grants.any(|grant| grant.role >= Role::Admin && applies(grant))
     }
 
     /// Whether this is the visitor's email address.

@@ -174,6 +174,35 @@ async function database(tester, page) {
 }
 
 /**
+ * Starts on the page of the app's database.
+ * @param {Tester} tester
+ * @param {Page} page
+ */
+async function server(tester, page) {
+  const database = page.url();
+  await page.locator("#server").getByRole("link").click();
+  await see(page, "Accepts writes");
+  await act(page, "Turn off growth", {}, "Turn off");
+  await see(page, "The disk now keeps its size.");
+  await act(page, "Turn on growth", {}, "Turn on");
+  await see(page, "The disk now grows before it fills.");
+  await act(page, "Resize", { Disk: MARKUP });
+  await see(page, "Enter a size with a unit");
+  await button(page, "Cancel").click();
+  await page.locator("main").getByRole("link", { name: "Settings", exact: true }).click();
+  await submit(page, "Save and restart", { work_mem: MARKUP });
+  await see(page, "invalid value");
+
+  await page.goto(database);
+  await act(page, "Move or upgrade", { "Maximum pause": "5m", "Give it a server of its own": true, "Only rehearse": true }, "Start");
+  await see(page, "Expect a pause of");
+  await see(page.locator("#operation h2"), "Complete");
+  await page.goto("/databases");
+  await see(page.locator("#servers"), "Can grow to");
+  assert.equal(await page.locator("#servers .badge.danger").count(), 0);
+}
+
+/**
  * The actions that deploy use an app without jobs, whose deployments take no time.
  * @param {Tester} tester
  * @param {Page} page
@@ -254,6 +283,7 @@ async function receivers(tester, page) {
   await act(page.getByRole("listitem").filter({ hasText: "10.251.0.0/24" }), "Remove");
   await see(page, "is no longer allowed");
   await open(page, "Databases");
+  await page.getByRole("link", { name: "postgres", exact: true }).click();
   await see(page, "Accepts writes");
 }
 
@@ -276,7 +306,7 @@ async function metrics(tester, page) {
  */
 export default async function (tester, page) {
   await page.goto(`/apps/${tester.app}`);
-  for (const part of [logs, terminal, database, removals, upload, receivers, metrics]) {
+  for (const part of [logs, terminal, database, server, removals, upload, receivers, metrics]) {
     const started = performance.now();
     await part(tester, page);
     console.log(`  ${part.name}: ${Math.round((performance.now() - started) / 1000)} s`);

@@ -7,6 +7,7 @@ mod confirmation;
 mod field;
 mod form;
 pub(crate) mod text;
+mod usage;
 
 use std::fmt::Display;
 
@@ -22,6 +23,7 @@ pub(crate) use form::Form;
 pub(crate) use text::{
     duration, job_name, plain, plural, process_type, segment, terminal_text, time,
 };
+pub(crate) use usage::Usage;
 
 /// The meaning of a colour. A badge also says it in words.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

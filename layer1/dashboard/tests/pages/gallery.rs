@@ -3,12 +3,13 @@
 use std::io::Write as _;
 
 use controller_api::{BackupScheduleUpdate, BackupSettings};
-use fixture::PASSWORD;
+use fixture::{Call, FakeBuilder, On, PASSWORD, eventually};
 use serde_json::json;
 use sha2::{Digest as _, Sha512};
 
 use crate::browser::{Browser, Site, serve};
-use crate::{backups, home};
+use crate::database_servers::{GB, Shop, register_replicas};
+use crate::{backups, home, projects};
 
 /// After a `#`, a page may name a button whose dialog is saved.
 async fn visit(site: &Site, admin: &Browser, prefix: &str, pages: &[&str]) {
@@ -100,4 +101,53 @@ async fn pages_render_with_three_apps_and_with_a_hundred() {
 
     home::add_97_apps(&site).await;
     visit(&site, &admin, "100", &["/", "/?offset=50"]).await;
+}
+
+#[tokio::test]
+async fn the_pages_of_database_servers_render() {
+    let shop = Shop::on_team_server().await;
+    let Shop { site, database, server, .. } = &shop;
+    let cluster = &site.cluster;
+    let admin = site.login("root", "cluster-admin", On::Cluster).await;
+    register_replicas(cluster, "postgres", &[true; 3]).await;
+    register_replicas(cluster, &shop.name, &[true]).await;
+    shop.remove_a_database("blog").await;
+    cluster.team("research").await;
+    let (other, _) = cluster.team_server("research", "17").await;
+    register_replicas(cluster, &other, &[true, true, false]).await;
+    shop.storage.add_volume(cluster, &other, 8 * GB).await;
+    shop.storage.set_used(&other, GB / 4);
+    let _builder = FakeBuilder::start(cluster).await;
+    let form = "/new/templates/miniflux";
+    let started = shop.admin.post(form, &[("_page", form), ("name", "news")]).await;
+    projects::finished(&admin, &started.location).await;
+    let pages = [
+        "/".to_owned(),
+        server.clone(),
+        format!("{server}#Resize"),
+        format!("{server}#Purge"),
+        format!("{server}/settings"),
+        format!("/databases/{other}"),
+        "/databases/postgres".to_owned(),
+        "/databases".to_owned(),
+        "/apps/blog/data".to_owned(),
+        database.clone(),
+        format!("{database}#Move or upgrade"),
+    ];
+    visit(site, &admin, "servers", &pages.each_ref().map(String::as_str)).await;
+
+    shop.provider.set_data(&shop.id, b"5 rows (checksum b)");
+    let check = admin.post(&format!("{database}/undo"), &[]).await.location;
+    projects::finished(&admin, &check).await;
+    admin.post(&format!("{server}/growth"), &[("grow", "false")]).await;
+    shop.storage.set_used(&shop.name, 3 * GB);
+    visit(site, &admin, "nearly-full", &[server, database, &check]).await;
+
+    let (_, target) = cluster.team_server("default", "18").await;
+    let loading = target.pause_before(Call::Restore);
+    admin.post(&format!("{database}/move"), &[("version", "18")]).await;
+    loading.reached().await;
+    let has_progress = async || admin.get(database).await.body.contains("move-progress");
+    eventually("the progress is shown", has_progress).await;
+    visit(site, &admin, "moving", &[database]).await;
 }

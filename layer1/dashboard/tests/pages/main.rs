@@ -4,6 +4,8 @@
 mod backups;
 mod browser;
 mod clients;
+mod database_moves;
+mod database_servers;
 mod databases;
 mod domains;
 mod failures;

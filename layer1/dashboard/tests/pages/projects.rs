@@ -9,7 +9,7 @@ use crate::browser::{Browser, Page, Site};
 const SHOP: &str = "services:\r\n  web:\r\n    image: shop:1\r\n    environment: [COLOR=$COLOR]\r\n    tty: true\r\n";
 
 /// The project's page once its operation has finished.
-async fn finished(browser: &Browser, path: &str) -> Page {
+pub(crate) async fn finished(browser: &Browser, path: &str) -> Page {
     eventually("it finishes", async || !browser.get(path).await.body.contains("Cancel operation"))
         .await;
     browser.get(path).await
@@ -134,6 +134,8 @@ async fn templates_get_a_managed_database_and_come_from_other_catalogs() {
     let started = admin.post(form, &[("_page", form), ("name", "news")]).await;
     let page = finished(&admin, &started.location).await.body;
     assert!(page.contains("Managed postgres"), "{page}");
+    let home = admin.get("/").await.body;
+    assert!(home.contains("/apps/news-db") && !home.contains("Not deployed"), "{home}");
 
     let text = |text: &'static str| axum::routing::get(move || std::future::ready(text));
     let catalog = axum::Router::new()

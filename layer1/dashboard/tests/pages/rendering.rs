@@ -28,6 +28,7 @@ const FOR_VIEWERS: &[&str] = &[
     "/apps/shop/schedules",
     "/apps/shop/settings",
     "/clients",
+    "/databases",
     "/operations",
     "/teams",
     "/teams/default",
@@ -41,12 +42,12 @@ const FOR_ADMINS: &[&str] = &[
     "/apps/shop/terminal",
     "/cluster/alerts",
     "/cluster/audit",
-    "/cluster/databases",
     "/cluster/drains",
     "/cluster/findings",
     "/cluster/hosts",
     "/cluster/sso",
     "/cluster/users",
+    "/databases/postgres",
     "/restores",
     "/restores/new?kind=app&name=shop",
     "/teams/default/github",
@@ -65,7 +66,7 @@ async fn start() -> (Site, String) {
 }
 
 /// Opens these pages and all that they link to, and returns what they show. Every link must work, also into the manual.
-async fn crawl(browser: &Browser, start: &[&str]) -> String {
+pub(crate) async fn crawl(browser: &Browser, start: &[&str]) -> String {
     let mut queue: Vec<String> = start.iter().map(|path| (*path).to_owned()).collect();
     let (mut seen, mut shown) = (BTreeSet::new(), String::new());
     let mut failures = Vec::new();

@@ -127,7 +127,13 @@ impl Row {
     }
 
     fn from_project(config: &Config, project: &ComposeProject, apps: &[&AppStatus]) -> Self {
-        let group = Self::from_group(config, &project.name, apps);
+        let mut group = Self::from_group(config, &project.name, apps);
+        // The app of a managed database or of a job has no running code, which only its service explains.
+        for ((_, _, badge), status) in group.members.iter_mut().zip(apps) {
+            if let Some(service) = project.services.iter().find(|it| it.app == status.app.name) {
+                *badge = projects::service_badge(service);
+            }
+        }
         let (own, revision) = (projects::badge(project), project.revisions.first());
         let link = projects::main_url(config, project).map(|url| {
             let text = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest).to_owned();

@@ -1,7 +1,6 @@
 //! The hosts with their usage, and the platform's version.
 
 use askama::Template;
-use askama::filters::HtmlSafe;
 use axum::Router;
 use axum::extract::Query;
 use controller_api::{ClusterHost, HostMetrics, HostState, MetricsHistory};
@@ -9,7 +8,7 @@ use kit_http::routing::get;
 
 use crate::error::Error;
 use crate::page::{Page, View, render};
-use crate::ui::{Badge, Chart, Range, Tone, Unit};
+use crate::ui::{Badge, Chart, Range, Tone, Unit, Usage};
 use crate::{Routes, ui};
 
 /// The dashboard is part of the same executable as the controller.
@@ -44,49 +43,16 @@ struct Row {
     disk: Option<Usage>,
 }
 
-/// A bar for one resource of a host.
-#[derive(Template)]
-#[template(path = "cluster/usage.html")]
-struct Usage {
-    label: &'static str,
-    unit: Unit,
-    used: f64,
-    total: f64,
-}
-
-impl HtmlSafe for Usage {}
-
-impl Usage {
-    fn percent(&self) -> f64 {
-        (100.0 * self.used / self.total).round()
-    }
-
-    fn tone(&self) -> Tone {
-        match self.percent() {
-            95.0.. => Tone::Danger,
-            85.0.. => Tone::Warning,
-            _ => Tone::Busy,
-        }
-    }
-
-    fn text(&self) -> String {
-        format!("{} of {}", self.unit.format(self.used), self.unit.format(self.total))
-    }
-}
-
 impl Row {
     fn new(host: ClusterHost, metrics: &[HostMetrics]) -> Self {
         let own = metrics.iter().find(|it| host.id.as_ref() == Some(&it.id));
         // The last sample of a host that does not respond is out of date.
         let own = own.filter(|_| host.version.is_some());
-        let usage = |label, unit, used, total| {
-            (total > 0.0).then_some(Usage { label, unit, used: f64::min(used, total), total })
-        };
         let bytes = |label, free: u64, total: u64| {
-            usage(label, Unit::Bytes, total.saturating_sub(free) as f64, total as f64)
+            Usage::new(label, Unit::Bytes, total.saturating_sub(free) as f64, total as f64)
         };
         Self {
-            cpu: own.and_then(|it| usage("CPU", Unit::Cores, it.cpu_cores, it.cpus.into())),
+            cpu: own.and_then(|it| Usage::new("CPU", Unit::Cores, it.cpu_cores, it.cpus.into())),
             memory: own.and_then(|it| bytes("Memory", it.memory.free, it.memory.total)),
             disk: own.and_then(|it| bytes("Disk", it.disk.free, it.disk.total)),
             host,

@@ -7,7 +7,9 @@ use axum::Router;
 use axum::extract::Path;
 use chrono::{NaiveDateTime, Utc};
 use controller_api::resource_variables as variables;
-use controller_api::{Operation, OperationKind, OperationRequest, Timestamp};
+use controller_api::{
+    KeptReason, Operation, OperationKind, OperationRequest, PurgeRequest, Timestamp,
+};
 use kit_http::routing::post;
 use tokio::time::timeout;
 
@@ -26,6 +28,7 @@ pub(super) fn routes() -> Routes {
     Router::new()
         .route("/apps/{app}/data/providers/{provider}", post(add))
         .route("/apps/{app}/data/providers/{provider}/removed/{id}", post(restore_removed))
+        .route("/apps/{app}/data/providers/{provider}/removed/{id}/purge", post(purge_removed))
         .route("/apps/{app}/data/databases/{id}/use", post(start_using))
         .route("/apps/{app}/data/databases/{id}/recover", post(recover))
         .route("/apps/{app}/data/databases/{id}/remove", post(remove))
@@ -105,6 +108,20 @@ async fn restore_removed(
     let request = OperationRequest::new(OperationKind::Restore, &provider);
     let request = OperationRequest { removed: Some(id), ..request };
     run(page, request, None, |it| format!("The database was restored. {}", where_url_is(it))).await
+}
+
+async fn purge_removed(
+    page: AppPage,
+    Path((_, provider, id)): Path<(String, String, String)>,
+    fields: Fields,
+) -> Result<Done> {
+    fields.confirm(&page.app.name)?;
+    // An earlier move may have left a copy with the same ID on another server.
+    let mut copies = page.api.kept_copies(&provider).await?.into_iter();
+    let copy = copies.find(|copy| copy.removed.id == id && copy.reason != KeptReason::Moved);
+    let server = Some(copy.ok_or(Error::NotFound)?.server);
+    page.api.purge_copy(&provider, &PurgeRequest { id, server }).await?;
+    Ok(Done::notice("The removed database was purged."))
 }
 
 async fn start_using(

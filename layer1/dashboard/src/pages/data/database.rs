@@ -1,19 +1,21 @@
-//! The page of one database: its state, its backups and its actions.
+//! The page of one database: its state, its server, its backups and its actions.
 
 use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use controller_api::{
-    Client, Connections, DatabaseBackups, DatabaseEngine, Resource, ResourceSummary,
+    AnyOperation, Client, Connections, DatabaseBackups, DatabaseEngine, KeptCopy, Resource,
+    ResourceSummary, ServerKind,
 };
 use kit_http::routing::get;
 use kit_ids::ResourceId;
 
-use super::{Database, if_available};
+use super::servers::Server;
+use super::{Database, if_available, moves};
 use crate::Routes;
 use crate::error::{Error, Result};
 use crate::page::{AppPage, View, render};
-use crate::ui::{self, Command};
+use crate::ui::{self, Command, Tone};
 
 pub(super) fn routes() -> Routes {
     Router::new().route("/apps/{app}/data/databases/{id}", get(show))
@@ -63,12 +65,21 @@ pub(in crate::pages) async fn backups(api: &Client) -> Option<DatabaseBackups> {
     if_available(async { api.http().send(request).await?.json().await }).await
 }
 
-/// The same for the server of one database. The servers of previews have no backups.
-async fn backups_of(api: &Client, id: &ResourceId) -> Option<DatabaseBackups> {
-    let all = backups(api).await?;
-    let servers = if_available(api.team_servers()).await.unwrap_or_default();
-    match servers.iter().find(|server| server.resources.contains(id)) {
-        Some(server) if server.kind == controller_api::ServerKind::Previews => None,
+/// The part of `all` for the server of one database. The servers of previews have no backups.
+async fn backups_of(
+    api: &Client,
+    all: DatabaseBackups,
+    database: &Database,
+) -> Option<DatabaseBackups> {
+    let server = match &database.info {
+        Some(info) => info.team_server.clone(),
+        None => {
+            let mut servers = if_available(api.team_servers()).await.into_iter().flatten();
+            servers.find(|server| server.resources.iter().any(|id| id.as_str() == database.id))
+        }
+    };
+    match server {
+        Some(server) if server.kind == ServerKind::Previews => None,
         Some(server) => Some(all.of_server(&server.name)),
         None => Some(all),
     }
@@ -93,6 +104,11 @@ struct DatabasePage {
     /// A line that users must see, such as a license.
     notice: Option<String>,
     backups: Option<DatabaseBackups>,
+    /// `None` unless it is on a team's server.
+    server: Option<Server>,
+    running_move: Option<AnyOperation>,
+    /// What the last move has kept.
+    old_copy: Option<KeptCopy>,
 }
 
 impl DatabasePage {
@@ -107,6 +123,32 @@ impl DatabasePage {
 
     fn is_postgres(&self) -> bool {
         self.engine == Some(DatabaseEngine::POSTGRES)
+    }
+
+    /// Redis and the providers of operators have no servers to choose from.
+    fn is_movable(&self) -> bool {
+        self.engine.is_some_and(|engine| engine.service.is_some())
+    }
+
+    fn can_move(&self) -> bool {
+        self.can_manage && self.is_movable() && self.running_move.is_none()
+    }
+
+    fn move_command(&self) -> Command {
+        self.command("move")
+            .field("--version ", "version", "")
+            .field("--dedicated", "dedicated", "")
+            .field("--max-pause ", "max_pause", "")
+            .field("--dry-run", "dry_run", "")
+    }
+
+    fn purge_path(&self, copy: &KeptCopy) -> String {
+        self.path(&format!("copies/{}/purge", ui::segment(&copy.server)))
+    }
+
+    fn purge_command(&self, copy: &KeptCopy) -> Command {
+        let command = self.page.command("resource purge --server").arg(&copy.server);
+        command.arg(&self.database.provider).arg(&copy.removed.id)
     }
 
     fn dump_command(&self) -> Command {
@@ -150,17 +192,30 @@ impl DatabasePage {
 }
 
 async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
-    let Attached { id, provider, resource, .. } = Attached::find(&page, &id).await?;
-    let engine = DatabaseEngine::find(&provider);
+    let attached = Attached::find(&page, &id).await?;
+    let Attached { id, provider, resource } = &attached;
+    let engine = DatabaseEngine::find(provider);
     let can_manage = super::can_manage(&page);
-    let summary = ResourceSummary { id: Some(id), provider, ..ResourceSummary::default() };
-    let backups = async {
-        let id = summary.id.as_ref().filter(|_| engine == Some(DatabaseEngine::POSTGRES))?;
-        backups_of(&page.api, id).await
+    let summary = ResourceSummary {
+        id: Some(id.clone()),
+        provider: provider.clone(),
+        ..ResourceSummary::default()
     };
-    let status = if_available(page.api.provider_status(&summary.provider));
-    let (database, backups, status) =
-        tokio::join!(Database::read(&page, &summary), backups, status);
+    let all_backups = async {
+        if engine == Some(DatabaseEngine::POSTGRES) { backups(&page.api).await } else { None }
+    };
+    let (database, all_backups, status, running_move, old_copy) = tokio::join!(
+        Database::read(&page, &summary),
+        all_backups,
+        if_available(page.api.provider_status(provider)),
+        moves::running(&page, id),
+        moves::old_copy(&page, &attached),
+    );
+    let backups = match all_backups {
+        Some(all) => backups_of(&page.api, all, &database).await,
+        None => None,
+    };
+    let server = database.info.as_ref().and_then(|info| Server::of_team(info.team_server.clone()?));
     let variables = database.info.as_ref().map_or(&[][..], |info| &info.variables);
     let is_default = variables.iter().any(|name| resource.env.contains_key(name));
     let name = variables
@@ -171,5 +226,16 @@ async fn show(page: AppPage, Path((_, id)): Path<(String, String)>) -> View {
     // Without a variable, a command would select the app's default database instead of this one.
     let name = name.or_else(|| (!is_default).then(|| "NAME".to_owned()));
     let notice = status.and_then(|status| status.description?.notice);
-    render(&DatabasePage { can_manage, page, database, engine, name, notice, backups })
+    render(&DatabasePage {
+        can_manage,
+        page,
+        database,
+        engine,
+        name,
+        notice,
+        backups,
+        server,
+        running_move,
+        old_copy,
+    })
 }

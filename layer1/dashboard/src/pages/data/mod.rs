@@ -1,10 +1,11 @@
-//! An app's databases and volumes, and the cluster's database servers.
+//! An app's databases and volumes, and the database servers.
 
 mod activity;
 mod attach;
 mod contents;
 mod database;
 mod existing;
+mod moves;
 mod rotation;
 mod servers;
 mod steps;
@@ -15,7 +16,8 @@ use std::time::Duration;
 
 use askama::Template;
 use controller_api::{
-    Client, ClientError, DatabaseEngine, Release, RemovedResource, ResourceInfo, ResourceSummary,
+    Client, ClientError, DatabaseEngine, KeptReason, Release, RemovedResource, ResourceInfo,
+    ResourceSummary,
 };
 use futures_util::future::join_all;
 use kit_http::routing::get;
@@ -27,6 +29,8 @@ use crate::ui::{self, Badge, Tone, Unit};
 
 /// How long a page waits for a database or its provider, which may be down.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(6);
+/// How many servers or databases a page queries at once.
+const CONCURRENT_REQUESTS: usize = 10;
 
 pub(super) fn routes() -> Routes {
     let routes = [
@@ -35,6 +39,7 @@ pub(super) fn routes() -> Routes {
         contents::routes(),
         database::routes(),
         existing::routes(),
+        moves::routes(),
         rotation::routes(),
         servers::routes(),
         upload::routes(),
@@ -142,14 +147,13 @@ impl Offer {
         if let Some(notice) = status.and_then(|status| status.description?.notice) {
             explanation = format!("{explanation} {notice}");
         }
-        let removed = if is_stopped {
-            None
-        } else {
-            if_available(page.api.removed_resources(&provider)).await
-        };
+        let removed =
+            if is_stopped { None } else { if_available(page.api.kept_copies(&provider)).await };
         let own = removed
             .into_iter()
             .flatten()
+            .filter(|copy| copy.reason != KeptReason::Moved)
+            .map(|copy| copy.removed)
             .filter(|it| page.app.names().any(|name| it.apps.iter().any(|app| app == name)));
         let removed =
             own.map(|resource| Removed { provider: provider.clone(), resource }).collect();

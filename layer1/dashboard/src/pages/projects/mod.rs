@@ -13,6 +13,7 @@ use controller_api::{
     Role,
 };
 
+pub(super) use self::view::service_badge;
 use super::apps::{app_badge, state_badge};
 use crate::error::{Error, Result};
 use crate::page::{AppPage, Page};
@@ -71,12 +72,6 @@ async fn administered_teams(page: &Page) -> Result<Vec<String>> {
     let mut teams = Vec::from_iter(teams.map(|team| team.name));
     teams.sort_by_key(|team| team != DEFAULT_TEAM);
     Ok(teams)
-}
-
-fn can_restore(page: &Page, team: &str) -> bool {
-    let mut grants = page.who.user.iter().flat_map(|user| &user.grants);
-    page.who.cluster_admin
-        || grants.any(|grant| grant.team.as_deref() == Some(team) && grant.role >= Role::Admin)
 }
 
 fn running(project: &ComposeProject) -> Option<&ComposeOperation> {

@@ -83,7 +83,7 @@ impl ProjectPage {
     }
 }
 
-fn service_badge(service: &ComposeService) -> Badge {
+pub(in crate::pages) fn service_badge(service: &ComposeService) -> Badge {
     let has_no_jobs = matches!(service.state, AppState::Empty | AppState::Stopped);
     match service.kind {
         _ if service.is_orphan => Tone::Neutral.badge("No longer in the file"),
