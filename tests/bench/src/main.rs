@@ -6,6 +6,7 @@ mod apps;
 mod figures;
 mod mariadb;
 mod memory;
+mod moves;
 mod neighbours;
 mod network;
 mod placement;
@@ -102,6 +103,12 @@ enum Bench {
         #[arg(long, default_value_t = 7)]
         rounds: usize,
     },
+    /// The pause of a PostgreSQL move, beside pg_dump and pg_restore with two jobs each
+    Move {
+        /// The approximate size of the database with its four indexes
+        #[arg(long, default_value_t = 1024)]
+        megabytes: u64,
+    },
     /// The time of `git push`, split by step, and of `flynn env set`
     Push {
         /// How many pushes after the first
@@ -134,6 +141,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Pgbench { rounds } => postgres::pgbench(rounds)?,
         Bench::Peer { volume, port } => postgres::run_peer(volume, port)?,
         Bench::Mariadb { rounds } => mariadb::measure(rounds)?,
+        Bench::Move { megabytes } => moves::measure(megabytes),
         Bench::Push { rounds } => push::measure(rounds),
         Bench::RealApps(options) => real_apps::measure(&options),
         Bench::Wake { rounds } => wake::measure(rounds),

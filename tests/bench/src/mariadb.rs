@@ -75,6 +75,7 @@ async fn start_peer(dir: &Path, port: u16, tasks: &Tasks) -> anyhow::Result<Runn
     std::fs::create_dir(&path)?;
     let volume = Volume::open(&path)?;
     let config = Config {
+        tuning: appliance_driver::Tuning::default(),
         id: volume.id().to_owned(),
         service: "mariadb".to_owned(),
         port,

@@ -16,7 +16,7 @@ pub use self::activity::{
     ClosedSessions, DatabaseLogin, DatabaseSession, LoginRequest, SessionSelection, SlowQuery,
 };
 pub use self::client::ProviderClient;
-pub use self::moves::{Inventory, MoveStep, Setting, SettingScope};
+pub use self::moves::{CopyMode, Inventory, MoveStep, Setting, SettingScope};
 use crate::{Timestamp, is_default, nullable};
 
 /// The header that identifies a provisioning request. A provider that supports it returns the same resource when the

@@ -18,6 +18,8 @@ pub const MEDIA_TYPE: &str = "application/vnd.flynn.transfer";
 pub const REASON_STATEMENT_FAILED: &str = "statement_failed";
 /// The reason of the error for a load that does not fit on the database server's disk. A retry would fail too.
 pub const REASON_NO_SPACE: &str = "no_space";
+/// The reason of the error for a read that has stopped because a statement of the app was waiting for it.
+pub const REASON_YIELDED: &str = "yielded";
 const HEADER: usize = 5;
 /// Longer data is split.
 const MAX_CONTENT: usize = 1 << 20;

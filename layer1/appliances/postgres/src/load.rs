@@ -17,6 +17,7 @@ pub(crate) mod upload;
 
 use std::io::{Read, Write};
 
+use appliance_api::settings::MAX_LOCKS;
 use kit_tasks::Tasks;
 use serde::Serialize;
 use tokio_postgres::Client;
@@ -150,7 +151,13 @@ fn one_line(text: &str) -> String {
 
 /// The server's message without its detail, which would quote the app's rows.
 pub(crate) fn describe(error: &tokio_postgres::Error) -> String {
-    error.as_db_error().map_or_else(|| error.to_string(), |error| error.message().to_owned())
+    let Some(error) = error.as_db_error() else { return error.to_string() };
+    let message = error.message();
+    // Only the hint tells a full lock table from other shortages of memory.
+    match error.hint().is_some_and(|hint| hint.contains(MAX_LOCKS)) {
+        true => format!("{message}: raise {MAX_LOCKS} with flynn pg settings"),
+        false => message.to_owned(),
+    }
 }
 
 /// The server that is loaded, with the superuser's credentials.
@@ -243,6 +250,9 @@ impl Target<'_> {
         let mut config = tokio_postgres::Config::new();
         config.dbname(database);
         config.user(user).password(&password.0).options(options).application_name("flynn-restore");
-        connection::connect(self.tasks, self.connection, config).await
+        let client = connection::connect(self.tasks, self.connection, config).await?;
+        // A server that no provider has prepared refuses this to an owner.
+        drop(sql::with_timeout(client.batch_execute(crate::activity::UNTRACKED)).await);
+        Ok(client)
     }
 }

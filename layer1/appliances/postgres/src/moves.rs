@@ -3,22 +3,44 @@
 //! The superuser runs no query over an app's table, because planning one can call the app's functions. It reads rows
 //! with `COPY`, as `pg_dump` does. Whatever the source's inventory says is applied in a session of the owner.
 
+mod export;
+mod import;
+mod stream;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use appliance_api::provider::{Inventory, MoveStep, Setting, SettingScope};
+use appliance_api::transfer::REASON_YIELDED;
 use appliance_provider::{ApiError, Checksum, Database, Result, failure};
 use futures_util::TryStreamExt as _;
-use tokio_postgres::Client;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Row};
 
+pub(crate) use self::export::export;
+pub(crate) use self::import::import;
+pub(crate) use self::stream::VERSION as STREAM_FORMAT;
 use crate::databases::{TIMEOUT, connect, force, order, rows};
 use crate::load::{Target, describe};
 use crate::logins::{self, Change};
+use crate::pool::{self, Pool};
 use crate::retired;
 use crate::revocation::{end_logins, end_sessions, terminate};
 use crate::sql::{SqlError, literal};
 
+/// The application name of the sessions that read an app's data.
+const APPLICATION: &str = "flynn-move";
+/// Has a row if an app's statement in the database `$1` waits for such a session, `$2`.
+const BLOCKS_APP: &str = "SELECT FROM pg_stat_activity app, pg_stat_activity own \
+     WHERE app.datname = $1 AND app.backend_type = 'client backend' AND app.usename <> current_user \
+     AND own.application_name = $2 AND own.usename = current_user \
+     AND CASE WHEN app.wait_event_type = 'Lock' THEN own.pid = ANY (pg_blocking_pids(app.pid)) END";
+const BLOCKING_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// The statements that collect the statistics of the user's tables, the largest first.
+const ANALYZE: &str = "SELECT pg_catalog.format('ANALYZE %s.%I', relnamespace::pg_catalog.regnamespace, relname) \
+     FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm') AND NOT relispartition \
+     AND pg_catalog.pg_has_role(relowner, 'USAGE') ORDER BY relpages DESC";
 const MAJOR_VERSION: &str = "current_setting('server_version_num')::int / 10000";
 /// It omits what the disk guard has set because of this server's disk.
 const SETTINGS: &str = "SELECT setrole = 0, setdatabase = 0, setting FROM pg_database d \
@@ -29,10 +51,13 @@ const SETTINGS: &str = "SELECT setrole = 0, setdatabase = 0, setting FROM pg_dat
 /// The settings whose stored value is a list of quoted names, which `SET` would read as one name.
 const LISTS: [&str; 2] = ["search_path", "temp_tablespaces"];
 /// The other roles that have privileges, policies or objects in the database `$1`, or a membership with one of its own
-/// roles `$2`. `pg_shdepend` omits predefined roles. On the database itself, `PUBLIC` means the other apps of this server.
+/// roles `$2`. The default privileges of the second, its read-only login, are not copied.
+/// `pg_shdepend` omits predefined roles. On the database itself, `PUBLIC` means the other apps of this server.
 const GUESTS: &str = "SELECT rolname::text FROM pg_roles r, pg_database d WHERE datname = $1 AND NOT rolsuper \
      AND rolname <> ALL ($2::text[]) AND NOT starts_with(rolname, $3) AND r.oid IN ( \
-       SELECT refobjid FROM pg_shdepend WHERE dbid = d.oid OR (classid, objid) = (d.tableoid, d.oid) \
+       SELECT refobjid FROM pg_shdepend WHERE (dbid = d.oid OR (classid, objid) = (d.tableoid, d.oid)) \
+         AND (dbid, classid, objid) NOT IN (SELECT dbid, classid, objid FROM pg_shdepend WHERE deptype = 'o' \
+           AND classid = 'pg_default_acl'::regclass AND pg_get_userbyid(refobjid) = ($2::text[])[2]) \
        UNION ALL SELECT unnest(ARRAY[roleid, member]) FROM pg_auth_members \
          WHERE ARRAY[pg_get_userbyid(roleid), pg_get_userbyid(member)]::text[] && $2::text[]) \
      UNION ALL SELECT 'PUBLIC' WHERE has_database_privilege('public', $1::text, 'CONNECT, CREATE, TEMP')";
@@ -40,7 +65,8 @@ const PRIVILEGES: &str = include_str!("moves/privileges.sql");
 /// Overrides the database's settings that affect the text of values, or would end the session.
 const FIXED_SETTINGS: &str = "SELECT set_config(name, value, false) FROM (VALUES ('DateStyle', 'ISO'), \
      ('IntervalStyle', 'postgres'), ('TimeZone', 'UTC'), ('extra_float_digits', '3'), ('bytea_output', 'hex'), \
-     ('quote_all_identifiers', 'off'), ('lock_timeout', '0'), ('transaction_timeout', '0'), ('jit', 'off')) \
+     ('quote_all_identifiers', 'off'), ('lock_timeout', '0'), ('transaction_timeout', '0'), ('jit', 'off'), \
+     ('idle_in_transaction_session_timeout', '0')) \
      wanted (name, value) WHERE current_setting(name, true) IS NOT NULL";
 /// Each table and sequence with the statement that reads it. A partition counts towards its root, because the hash of
 /// an enum differs between databases. An extension's table counts if the owner `$1` can change it, because a dump omits
@@ -54,7 +80,8 @@ const RELATIONS: &str = "SELECT relkind = 'S', coalesce(pg_partition_root(c.oid)
      AND NOT EXISTS (SELECT FROM pg_depend JOIN pg_extension e ON e.oid = refobjid \
        WHERE classid = c.tableoid AND objid = c.oid AND deptype = 'e' AND NOT ( \
          has_table_privilege($1::name, c.oid, 'INSERT, UPDATE, DELETE') \
-         AND (extname, extversion) IN (SELECT name, default_version FROM pg_available_extensions)))";
+         AND (extname, extversion) IN (SELECT name, default_version FROM pg_available_extensions))) \
+     ORDER BY relpages DESC";
 /// The objects of the owner `$1` that it has added to an extension, which keeps them out of a dump. An extension's own
 /// objects belong to the superuser.
 const EXTENSION_MEMBERS: &str = "SELECT format('a dump omits %1$s %2$s: run ALTER EXTENSION %3$I DROP %1$s %2$s', \
@@ -74,22 +101,23 @@ pub(crate) async fn run(
     database: &Database,
     step: &MoveStep,
 ) -> Result<Inventory> {
-    let client = connect(target.tasks, target.connection).await?;
-    let server = Server { target, client, database };
+    let server = Server::connect(target, database).await?;
     match step {
         MoveStep::Inspect => return server.inspect().await,
         MoveStep::Check(source) => return server.check(source).await,
         MoveStep::Checksum => {
             let inventory = server.inspect().await?;
-            let contents = contents(&server.enter().await?, &database.user).await;
-            let contents = contents.map_err(|error| failed("cannot read the data", &error))?;
+            let pool = server.enter_pool().await?;
+            let read = async {
+                let contents = contents(&pool, &database.user).await;
+                contents.map_err(|error| failed("cannot read the data", &error))
+            };
+            let contents = server.yield_to_apps(read).await?;
+            pool.close();
             return Ok(Inventory { contents, ..inventory });
         }
         MoveStep::Lock => server.lock().await?,
-        MoveStep::Unlock => {
-            server.unlock().await?;
-            logins::refresh_reader(target, database, Change::Password).await;
-        }
+        MoveStep::Unlock => server.unlock().await?,
         MoveStep::Finish(source) => server.finish(&source.settings).await?,
     }
     Ok(Inventory::default())
@@ -102,7 +130,40 @@ struct Server<'a> {
     database: &'a Database,
 }
 
-impl Server<'_> {
+impl<'a> Server<'a> {
+    async fn connect(target: Target<'a>, database: &'a Database) -> Result<Self> {
+        Ok(Self { target, client: connect(target.tasks, target.connection).await?, database })
+    }
+
+    /// The superuser's sessions that read the app's data.
+    async fn enter_pool(&self) -> Result<Pool> {
+        let size = pool::size(&self.client, &self.database.user).await?;
+        let enter = || async {
+            let session = self.enter().await?;
+            order(&session, &format!("SET application_name = '{APPLICATION}'")).await?;
+            Ok(session)
+        };
+        Pool::open(self.target.tasks, size, enter).await
+    }
+
+    /// Drops `read` if an app waits for its locks, because all queries of that table would queue up behind the app's.
+    async fn yield_to_apps<T>(&self, read: impl Future<Output = Result<T>>) -> Result<T> {
+        let blocking = async {
+            while rows(&self.client, BLOCKS_APP, &[&self.database.name, &APPLICATION])
+                .await?
+                .is_empty()
+            {
+                tokio::time::sleep(BLOCKING_CHECK_INTERVAL).await;
+            }
+            let cause = "the app changes or truncates a table, which had to wait for the copy";
+            Err(ApiError::conflict(cause).with_reason(REASON_YIELDED))
+        };
+        tokio::select! {
+            result = read => result,
+            error = blocking => error,
+        }
+    }
+
     /// The superuser's session in the app's database.
     async fn enter(&self) -> Result<Client> {
         let session =
@@ -209,37 +270,65 @@ impl Server<'_> {
         Err(ApiError::service_unavailable("other sessions keep changing the database"))
     }
 
+    /// A password is set only if it differs, because replicas close the sessions of a role whose hash has changed.
     async fn unlock(&self) -> Result<()> {
         let Database { user, password, name } = self.database;
-        let unlock = format!(
-            "ALTER DATABASE \"{name}\" CONNECTION LIMIT -1; ALTER ROLE \"{user}\" LOGIN PASSWORD {}",
-            literal(&password.0)
-        );
-        force(self.target, &self.client, &unlock).await.map(drop)
+        let mut unlock =
+            format!("ALTER DATABASE \"{name}\" CONNECTION LIMIT -1; ALTER ROLE \"{user}\" LOGIN");
+        let has_password = self.is_locked_with_password().await?;
+        if !has_password {
+            unlock += &format!(" PASSWORD {}", literal(&password.0));
+        }
+        force(self.target, &self.client, &unlock).await?;
+        if !has_password {
+            logins::refresh_reader(self.target, self.database, Change::Password).await;
+        }
+        Ok(())
+    }
+
+    /// The server checks a password first, and then whether its role may log in.
+    async fn is_locked_with_password(&self) -> Result<bool> {
+        let Database { user, password, name } = self.database;
+        let locked = "SELECT FROM pg_roles WHERE rolname = $1 AND NOT rolcanlogin";
+        if rows(&self.client, locked, &[user]).await?.is_empty() {
+            return Ok(false);
+        }
+        let login = self.target.connect_owner(name, user, password).await;
+        let refusal = Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
+        Ok(matches!(login, Err(SqlError::Server(error)) if error.code() == refusal))
     }
 
     async fn finish(&self, settings: &BTreeSet<Setting>) -> Result<()> {
         let Database { user, password, name } = self.database;
-        let owner =
-            self.target.connect_owner(name, user, password).await.map_err(|it| unavailable(&it))?;
+        let size = pool::size(&self.client, user).await?;
+        let connect = || self.target.connect_owner(name, user, password);
+        let pool = Pool::open(self.target.tasks, size, connect).await;
+        let pool = pool.map_err(|error| unavailable(&error))?;
         let present = self.settings().await?;
         // A restore continues without a refused setting, and still needs the others.
         let mut refused = Vec::new();
         for setting in settings.difference(&present) {
-            refused.extend(apply(&owner, name, setting).await.err().map(|it| (&setting.name, it)));
+            refused.extend(
+                apply(pool.first(), name, setting).await.err().map(|it| (&setting.name, it)),
+            );
         }
         // The last error shows whether the connection was lost.
         if let Some((_, error)) = refused.last() {
             let names = Vec::from_iter(refused.iter().map(|(name, _)| name.as_str())).join(", ");
             return Err(failed(&format!("cannot copy the setting {names}"), error));
         }
-        // An index expression that fails costs only its own table's statistics.
-        let analyze = "DO $$ DECLARE name regclass; BEGIN \
-            FOR name IN SELECT oid FROM pg_catalog.pg_class WHERE oid >= 16384 AND relkind IN ('r', 'p', 'm') \
-              AND NOT relispartition AND pg_catalog.pg_has_role(relowner, 'USAGE') LOOP \
-            BEGIN EXECUTE pg_catalog.format('ANALYZE %s', name); EXCEPTION WHEN OTHERS THEN NULL; END; \
-            COMMIT; END LOOP; END $$";
-        owner.batch_execute(analyze).await.map_err(|error| failed("cannot run ANALYZE", &error))
+        let analyzed = async { pool.map(pool.first().query(ANALYZE, &[]).await?, analyze).await };
+        analyzed.await.map_err(|error| failed("cannot run ANALYZE", &error))?;
+        pool.close();
+        Ok(())
+    }
+}
+
+/// An index expression that fails costs only its own table's statistics.
+async fn analyze(owner: &Client, statement: Row) -> Result<(), tokio_postgres::Error> {
+    match owner.batch_execute(statement.try_get(0)?).await {
+        Err(error) if error.code().is_none() => Err(error),
+        Ok(()) | Err(_) => Ok(()),
     }
 }
 
@@ -264,10 +353,12 @@ async fn apply(
 }
 
 async fn contents(
-    session: &Client,
+    pool: &Pool,
     owner: &str,
 ) -> Result<BTreeMap<String, String>, tokio_postgres::Error> {
     let (mut contents, mut tables) = (BTreeMap::new(), BTreeMap::<String, Checksum>::new());
+    let session = pool.first();
+    let mut copies = Vec::new();
     for row in session.query(RELATIONS, &[&owner]).await? {
         let (name, statement): (&str, &str) = (row.get(1), row.get(2));
         if row.get::<_, bool>(0) {
@@ -276,11 +367,13 @@ async fn contents(
             let value: i64 = state.try_get(0)?;
             contents.insert(format!("sequence {name}"), format!("the {which} value {value}"));
         } else {
-            read(session, statement, tables.entry(format!("table {name}")).or_default()).await?;
+            copies.push((format!("table {name}"), statement.to_owned()));
         }
     }
-    let large = tables.entry("the list of large objects".to_owned()).or_default();
-    read(session, LARGE_OBJECTS, large).await?;
+    copies.push(("the list of large objects".to_owned(), LARGE_OBJECTS.to_owned()));
+    for (name, checksum) in pool.map(copies, read).await? {
+        tables.entry(name).or_default().merge(checksum);
+    }
     // The sum also reveals privileges that only the copy has. A newer extension may have more objects.
     let all = tables.entry("the list of privileges".to_owned()).or_default();
     let reader = logins::reader(owner);
@@ -302,14 +395,14 @@ async fn contents(
 /// The server sends each row of a `COPY` as one message.
 async fn read(
     session: &Client,
-    copy: &str,
-    checksum: &mut Checksum,
-) -> Result<(), tokio_postgres::Error> {
-    let mut output = pin!(session.copy_out(copy).await?);
+    (name, copy): (String, String),
+) -> Result<(String, Checksum), tokio_postgres::Error> {
+    let mut checksum = Checksum::default();
+    let mut output = pin!(session.copy_out(&copy).await?);
     while let Some(row) = output.try_next().await? {
         checksum.add(&row);
     }
-    Ok(())
+    Ok((name, checksum))
 }
 
 fn missing() -> ApiError {

@@ -1,5 +1,5 @@
 //! Removed databases that can still be restored: nobody can connect to them, and after some days they are
-//! deleted. The comment on the database has the time of its removal.
+//! deleted. The comment on the database has the time of its removal, and its owner's role keeps the app's comment.
 
 use appliance_api::Timestamp;
 use appliance_api::provider::RemovedResource;
@@ -26,7 +26,9 @@ pub(crate) async fn remove(client: &Client, user: &str, name: &str) -> Result<()
     let mark = literal(&format!("{MARK}{now}"));
     // The statements of one query are one transaction.
     let close = format!(
-        "COMMENT ON DATABASE \"{name}\" IS {mark}; ALTER ROLE \"{user}\" WITH NOLOGIN; \
+        "DO $$ BEGIN EXECUTE format('COMMENT ON ROLE \"{user}\" IS %L', \
+           (SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = '{name}')); END $$; \
+         COMMENT ON DATABASE \"{name}\" IS {mark}; ALTER ROLE \"{user}\" WITH NOLOGIN; \
          ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS false"
     );
     order(client, &close).await?;
@@ -42,7 +44,10 @@ pub(crate) async fn restore(client: &Client, database: &Database) -> Result<(), 
     order(client, &role).await?;
     // One transaction: a closed database without its comment could be neither listed nor restored.
     let open = format!(
-        "ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS true; COMMENT ON DATABASE \"{name}\" IS NULL"
+        "ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS true; \
+         DO $$ BEGIN EXECUTE format('COMMENT ON DATABASE \"{name}\" IS %L', \
+           shobj_description('\"{user}\"'::regrole, 'pg_authid')); END $$; \
+         COMMENT ON ROLE \"{user}\" IS NULL"
     );
     order(client, &open).await
 }

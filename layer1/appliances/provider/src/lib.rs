@@ -8,6 +8,7 @@ mod config;
 pub mod conformance;
 mod database;
 mod env;
+mod input;
 mod server;
 pub mod space;
 mod spool;
@@ -19,13 +20,14 @@ use std::path::Path;
 
 pub use accounts::{Account, AccountError};
 pub use appliance_api::provider::{
-    Connections, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest, MoveStep,
-    Provisioned, RemovedResource, ResourceUsage, SlowQuery, TunnelClient,
+    Connections, CopyMode, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest,
+    MoveStep, Provisioned, RemovedResource, ResourceUsage, SlowQuery, TunnelClient,
 };
 pub use checksum::Checksum;
 pub use config::Config;
 pub use database::{Creation, Database, Secret, random_salt, variable};
 pub use env::{ConfigError, ENV, Env};
+pub use input::Input;
 pub use kit_http::ApiError;
 pub use server::start;
 pub use transfer::{Output, Progress};
@@ -174,13 +176,45 @@ pub trait Provider: Send + Sync + 'static {
     /// left.
     fn reset(&self, resource: &Provisioned) -> impl Future<Output = Result<Vec<String>>> + Send;
 
-    /// Carries out one step of a move between servers. A step that only reads is cancelled if the client disconnects.
+    /// Carries out one step of a move between servers. Except for `Lock` and `Unlock`, the future is dropped if the
+    /// client disconnects, which must stop its statements.
     fn move_step(
         &self,
         _resource: &Provisioned,
         _step: &MoveStep,
     ) -> impl Future<Output = Result<Inventory>> + Send {
         async { Err(ApiError::validation_plain("this engine cannot move a database")) }
+    }
+
+    /// The version of the stream of [`export`](Self::export) and [`import`](Self::import), or 0 without them. A move
+    /// between providers with different versions uses a dump.
+    fn stream_format(&self) -> u32 {
+        0
+    }
+
+    /// Writes the stream of a move, without compression. Any warning fails the move. The future is dropped if the client
+    /// disconnects, which must stop its statements.
+    fn export(
+        &self,
+        _resource: &Provisioned,
+        _mode: CopyMode,
+        _output: &mut Output,
+    ) -> impl Future<Output = Result<()>> + Send {
+        async { Err(ApiError::validation_plain("this engine cannot stream a database")) }
+    }
+
+    /// Loads an export as it arrives, with no more rights than a restore, and returns the same kind of warnings. It must
+    /// refuse a resource that has data, and may leave a part of the stream behind after an error.
+    ///
+    /// The future is dropped if the client disconnects, another worker takes over the move, or the server runs out of
+    /// space. That must stop its statements.
+    fn import(
+        &self,
+        _resource: &Provisioned,
+        _mode: CopyMode,
+        _input: &mut Input,
+    ) -> impl Future<Output = Result<Vec<String>>> + Send {
+        async { Err(ApiError::validation_plain("this engine cannot stream a database")) }
     }
 
     /// Periodic work, such as deleting what an interrupted restore left. It runs at the start and every hour.

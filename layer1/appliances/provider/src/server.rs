@@ -1,5 +1,7 @@
 //! The routes of the provider API, and the expiry of removed resources.
 
+mod moves;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::pin::pin;
@@ -23,14 +25,14 @@ use kit_tasks::{Running, Tasks};
 use parking_lot::Mutex;
 use serde::Deserialize;
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::spool::Spool;
 use crate::transfer::{Sink, disconnected, respond};
 use crate::unpack::unpack;
 use crate::{
-    ApiError, Config, Creation, Database, Description, MoveStep, Output, Progress, Provider,
-    Provisioned, RemovedResource, ResourceUsage, Result, Secret, space,
+    ApiError, Config, Creation, Database, Description, Output, Progress, Provider, Provisioned,
+    RemovedResource, ResourceUsage, Result, Secret, space,
 };
 
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(3600);
@@ -44,7 +46,7 @@ struct Server<P> {
     /// The ids of the resources that a request is changing.
     busy: Arc<Mutex<BTreeSet<String>>>,
     /// The latest fencing token of each resource that was moved. A restart invalidates them all.
-    fences: Mutex<BTreeMap<String, String>>,
+    fences: watch::Sender<BTreeMap<String, String>>,
 }
 
 type Shared<P> = State<Arc<Server<P>>>;
@@ -62,7 +64,7 @@ pub async fn start<P: Provider>(
         config,
         tasks: tasks.clone(),
         busy: Arc::default(),
-        fences: Mutex::default(),
+        fences: watch::Sender::default(),
     });
     tasks.spawn_until_stop("maintenance", server.clone().maintain());
     let checked = server.clone();
@@ -80,6 +82,7 @@ pub async fn start<P: Provider>(
         .route("/ready", get(ready::<P>))
         .route("/recreate", post(recreate::<P>))
         .route("/removed", get(removed::<P>))
+        .route("/purge", post(purge::<P>))
         .route("/restore", post(undo_removal::<P>))
         .route("/usage", get(usage::<P>))
         .route("/space", post(check_space::<P>))
@@ -92,8 +95,9 @@ pub async fn start<P: Provider>(
         .route("/load", post(load::<P, false>))
         .route("/load/clean", post(load::<P, true>))
         .route("/copy", post(copy::<P>))
-        .route("/fence", post(set_fence::<P>))
-        .route("/move", post(move_step::<P>))
+        .route("/fence", post(moves::set_fence::<P>))
+        .route("/move", post(moves::step::<P>))
+        .route("/stream/{mode}", get(moves::export::<P>).put(moves::import::<P>))
         .route("/reset", post(reset::<P>));
     let router = Router::new()
         .nest(P::PATH, below)
@@ -117,11 +121,9 @@ impl Drop for Claim {
 
 impl<P: Provider> Server<P> {
     fn claim(&self, id: &str, fence: Option<String>) -> Result<Claim> {
-        let fences = self.fences.lock();
+        let fences = self.fences.borrow();
         if fence.is_some_and(|fence| fences.get(id) != Some(&fence)) {
-            return Err(ApiError::service_unavailable(
-                "the provider was restarted, or another worker has taken over the move",
-            ));
+            return Err(moves::fenced());
         }
         if !self.busy.lock().insert(id.to_owned()) {
             return Err(ApiError::conflict(
@@ -334,6 +336,22 @@ async fn removed<P: Provider>(State(server): Shared<P>) -> Result<Json<Vec<Remov
     server.removed().await.map(Json)
 }
 
+async fn purge<P: Provider>(
+    State(server): Shared<P>,
+    Query(Selection { id, .. }): Query<Selection>,
+) -> Result<()> {
+    let claimed = id.clone();
+    let purged = server.change(&claimed, None, |server| async move {
+        if !server.is_removed(&id).await? {
+            return Err(ApiError::conflict(
+                "there is no removed database with this id: it is in use, or was already destroyed",
+            ));
+        }
+        server.provider.destroy(&id).await
+    });
+    purged.await
+}
+
 async fn undo_removal<P: Provider>(
     State(server): Shared<P>,
     Json(Selection { id, .. }): Json<Selection>,
@@ -426,12 +444,20 @@ async fn restore<P: Provider>(
     body: Body,
 ) -> Result<Response> {
     let spool = Spool::receive(&server.config.spool, body).await?;
-    let claim = server.claim(&resource.id, fence)?;
-    Ok(respond(&server.tasks.clone(), |_, progress| async move {
+    let claim = server.claim(&resource.id, fence.clone())?;
+    Ok(respond(&server.tasks.clone(), |frames, progress| async move {
         let _claim = claim;
         progress.set("checking the dump");
         let (dump, mut warnings) = unpack(spool, P::DIRECTORY_FORMAT).await?;
-        warnings.extend(server.restore(&resource, dump.path(), &progress).await?);
+        let mut restore = pin!(server.restore(&resource, dump.path(), &progress));
+        // Only a move has a token. Nobody needs its copy once the worker is gone.
+        warnings.extend(tokio::select! {
+            result = &mut restore => result?,
+            error = server.wait_until_abandoned(&resource.id, fence.as_ref(), &frames), if fence.is_some() => {
+                progress.abort(error);
+                restore.await?
+            }
+        });
         Ok(warnings)
     }))
 }
@@ -476,36 +502,6 @@ async fn copy<P: Provider>(
         let (dump, _) = unpack(spool, P::DIRECTORY_FORMAT).await?;
         output.warnings.extend(server.restore(&resource, dump.path(), &progress).await?);
         Ok(output.warnings)
-    }))
-}
-
-async fn set_fence<P: Provider>(
-    State(server): Shared<P>,
-    Query(Selection { id, fence, .. }): Query<Selection>,
-) -> Result<()> {
-    let fence = fence.ok_or_else(|| ApiError::validation("fence", "is required"))?;
-    server.fences.lock().insert(id, fence);
-    Ok(())
-}
-
-async fn move_step<P: Provider>(
-    State(server): Shared<P>,
-    Query(Selection { fence, .. }): Query<Selection>,
-    Target(resource): Target,
-    Json(step): Json<MoveStep>,
-) -> Result<Response> {
-    let claim = if step.is_read_only() { None } else { Some(server.claim(&resource.id, fence)?) };
-    Ok(respond(&server.tasks.clone(), |frames, _| async move {
-        if let MoveStep::Check(source) = &step {
-            server.check_space(source.bytes).await?;
-        }
-        let inventory = tokio::select! {
-            done = server.provider.move_step(&resource, &step) => done?,
-            () = frames.closed(), if step.is_read_only() => return Err(disconnected()),
-        };
-        drop(claim);
-        let json = serde_json::to_vec(&inventory).map_err(|error| ApiError::internal(&error))?;
-        Output::new(Sink::Client(frames)).write(json.into()).await.map(|()| Vec::new())
     }))
 }
 

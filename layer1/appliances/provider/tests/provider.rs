@@ -12,8 +12,8 @@ use appliance_api::provider::{
     IDEMPOTENCY_KEY, LoginRequest, MoveStep, ProviderClient, RecreateRequest,
 };
 use appliance_provider::{
-    ApiError, Config, Creation, Description, Output, Progress, Provider, Provisioned,
-    RemovedResource, ResourceUsage, Result, Secret, tool,
+    ApiError, Config, CopyMode, Creation, Description, Input, Output, Progress, Provider,
+    Provisioned, RemovedResource, ResourceUsage, Result, Secret, tool,
 };
 use axum::http::{HeaderName, Method};
 use bytes::Bytes;
@@ -22,6 +22,8 @@ use kit_http::{Client, ClientError, Request};
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
 use serde_json::json;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -131,6 +133,16 @@ impl Provider for Memory {
         Ok(vec!["a warning".to_owned()])
     }
 
+    /// Like a parser that has found its last statement, it reads no further than the first chunk.
+    async fn import(&self, _: &Provisioned, _: CopyMode, input: &mut Input) -> Result<Vec<String>> {
+        match input.next_chunk().await? {
+            Some(chunk) if chunk.starts_with(b"foreign") => {
+                Err(ApiError::validation_plain("not a stream of Memory"))
+            }
+            _ => Ok(Vec::new()),
+        }
+    }
+
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {
         self.databases.lock().get_mut(&resource.id).unwrap().0.clear();
         Ok(Vec::new())
@@ -141,6 +153,7 @@ struct Fixture {
     engine: Memory,
     http: Client,
     client: ProviderClient,
+    addr: std::net::SocketAddr,
     spool: tempfile::TempDir,
 }
 
@@ -154,8 +167,9 @@ impl Fixture {
             version: "test".to_owned(),
         };
         let running = appliance_provider::start(engine.clone(), config, &Tasks::root("test")).await;
-        let http = Client::new(&running.unwrap().addr().to_string()).unwrap();
-        Self { engine, client: ProviderClient::new(http.clone(), "/databases"), http, spool }
+        let addr = running.unwrap().addr();
+        let http = Client::new(&addr.to_string()).unwrap();
+        Self { engine, client: ProviderClient::new(http.clone(), "/databases"), http, addr, spool }
     }
 
     async fn create(&self, key: &str) -> Provisioned {
@@ -201,6 +215,11 @@ async fn a_removal_can_be_undone_once_and_expires() {
     let removed: Vec<RemovedResource> = next.http.get_json("/databases/removed").await.unwrap();
     assert_eq!((removed.len(), &removed[0].id), (1, &recent.id));
     assert_eq!(removed[0].destroyed_at, removed[0].removed_at.map(|at| Timestamp(at.0 + DAY)));
+
+    let client = ProviderClient::new(next.http.clone(), "/databases");
+    assert!(client.purge(&first.id).await.is_err() && next.engine.contents(&first.id).is_some());
+    client.purge(&recent.id).await.unwrap();
+    assert!(next.engine.contents(&recent.id).is_none());
 }
 
 #[tokio::test]
@@ -243,6 +262,36 @@ async fn a_dump_that_fails_halfway_ends_with_the_reason() {
     let shop = fixture.create("a").await;
     fixture.client.copy(&shop, &missing).await.unwrap().finish(|_| {}).await.unwrap_err();
     assert_eq!(fixture.engine.contents(&shop.id).unwrap(), "");
+}
+
+#[tokio::test]
+async fn an_import_succeeds_only_with_the_end_of_its_stream() {
+    let fixture = Fixture::start(Memory::default()).await;
+    for (end, result) in [("0\r\n\r\n", "k\0\0\0\x02[]"), ("broken\r\n", "was interrupted")] {
+        // The client of this crate would close its connection instead of reading the response.
+        let mut connection = TcpStream::connect(fixture.addr).await.unwrap();
+        let request = format!(
+            "PUT /databases/stream/locked?id=shop HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\
+             Transfer-Encoding: chunked\r\n\r\n4\r\nrows\r\n{end}"
+        );
+        connection.write_all(request.as_bytes()).await.unwrap();
+        let mut response = Vec::new();
+        connection.read_to_end(&mut response).await.unwrap();
+        let response = String::from_utf8_lossy(&response);
+        assert!(response.contains(result), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn a_refused_import_responds_while_its_client_is_sending() {
+    let fixture = Fixture::start(Memory::default()).await;
+    let shop = fixture.create("a").await;
+    let chunk = Bytes::from("foreign".repeat(10_000));
+    let chunks = futures_util::stream::repeat(chunk).take(1000).map(Ok::<_, std::io::Error>);
+    let unfinished = chunks.chain(futures_util::stream::pending());
+    let import = fixture.client.import(&shop, CopyMode::Locked, |it| it.body_stream(unfinished));
+    let error = import.await.unwrap().finish(|_| {}).await.unwrap_err();
+    assert_eq!(error.to_string(), "validation_error: not a stream of Memory");
 }
 
 #[tokio::test]

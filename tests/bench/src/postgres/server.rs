@@ -159,6 +159,7 @@ pub(crate) async fn run_peer(volume: PathBuf, port: u16) -> anyhow::Result<()> {
         password: provision::Secret(PASSWORD.to_owned()),
         trust_extensions: false,
         team_version: None,
+        tuning: appliance_postgres::Tuning::default(),
         meta: Vec::new(),
         version: "bench".to_owned(),
     };

@@ -6,9 +6,9 @@ use http::{HeaderName, Method};
 use kit_http::{ApiError, Client, ClientError, Ignored, Request, encode_component};
 
 use super::{
-    ClosedSessions, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest, MoveStep,
-    Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage, SessionSelection, SlowQuery,
-    SpaceRequest,
+    ClosedSessions, CopyMode, DatabaseLogin, DatabaseSession, Description, Inventory, LoginRequest,
+    MoveStep, Provisioned, RESOURCE_ENV, RecreateRequest, ResourceUsage, SessionSelection,
+    SlowQuery, SpaceRequest,
 };
 use crate::transfer::{Event, REASON_NO_SPACE, Transfer};
 
@@ -60,6 +60,12 @@ impl ProviderClient {
     /// Creates an empty resource with this id and these credentials. If it exists, only its password is set.
     pub async fn recreate(&self, request: &RecreateRequest) -> Result<(), ClientError> {
         let request = Request::new(Method::POST, &self.url("recreate", None)).json(request)?;
+        self.http.call::<Ignored>(request.timeout(SLOW)).await.map(drop)
+    }
+
+    /// Destroys a removed resource. The provider refuses any other.
+    pub async fn purge(&self, id: &str) -> Result<(), ClientError> {
+        let request = Request::new(Method::POST, &self.url("purge", Some(id)));
         self.http.call::<Ignored>(request.timeout(SLOW)).await.map(drop)
     }
 
@@ -205,6 +211,26 @@ impl ProviderClient {
         serde_json::from_slice(&json).map_err(|source| ClientError::Decode { url, source })
     }
 
+    /// Reads the resource as a stream in the provider's [`Inventory::stream_format`].
+    pub async fn export(
+        &self,
+        resource: &Provisioned,
+        mode: CopyMode,
+    ) -> Result<Transfer, ClientError> {
+        Transfer::start(&self.http, self.request(Method::GET, stream_path(mode), resource)?).await
+    }
+
+    /// Loads an export, which `with_stream` adds to the request, into an empty resource. The response begins at once.
+    pub async fn import(
+        &self,
+        resource: &Provisioned,
+        mode: CopyMode,
+        with_stream: impl FnOnce(Request) -> Request,
+    ) -> Result<Transfer, ClientError> {
+        let request = self.request(Method::PUT, stream_path(mode), resource)?;
+        Transfer::upload(&self.http, with_stream(request)).await
+    }
+
     fn request(
         &self,
         method: Method,
@@ -220,5 +246,12 @@ impl ProviderClient {
         let (base, query) = self.url.split_once('?').unwrap_or((&self.url, ""));
         let id = id.map(|id| format!("id={}&", encode_component(id))).unwrap_or_default();
         format!("{}/{path}?{id}{query}", base.trim_end_matches('/'))
+    }
+}
+
+fn stream_path(mode: CopyMode) -> &'static str {
+    match mode {
+        CopyMode::Locked => "stream/locked",
+        CopyMode::Rehearsal => "stream/rehearsal",
     }
 }

@@ -26,6 +26,22 @@ impl MoveStep {
     pub fn is_read_only(&self) -> bool {
         matches!(self, Self::Inspect | Self::Check(_) | Self::Checksum)
     }
+
+    /// Whether the step stops when its client disconnects.
+    pub fn is_cancellable(&self) -> bool {
+        !matches!(self, Self::Lock | Self::Unlock)
+    }
+}
+
+/// The state of the source while a move copies it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CopyMode {
+    /// Its apps are locked out.
+    #[default]
+    Locked,
+    /// Its apps keep writing, and must not be blocked. The copy is destroyed afterwards.
+    Rehearsal,
 }
 
 /// What a database consists of. It comes from a server that a tenant may control.
@@ -50,6 +66,8 @@ pub struct Inventory {
     pub contents: BTreeMap<String, String>,
     /// Whether `contents` has every kind of object. Otherwise only a restore's warnings reveal a skipped one.
     pub lists_all_objects: bool,
+    /// The version of the stream that its provider exports and imports, or 0 if it has only dumps.
+    pub stream_format: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -91,6 +109,17 @@ impl Inventory {
         }
         found
     }
+
+    /// The part of this database that a rehearsal's `copy` must have, although the app has kept writing since `before`.
+    /// An object that the copy lacks may be new, so it counts only if the load `has_warnings`.
+    #[must_use]
+    pub fn without_changes_since(&self, before: &Self, copy: &Self, has_warnings: bool) -> Self {
+        let mut stable = self.clone();
+        stable.extensions.retain(|name| before.extensions.contains(name));
+        stable.settings.retain(|setting| before.settings.contains(setting));
+        stable.contents.retain(|object, _| has_warnings && !copy.contents.contains_key(object));
+        stable
+    }
 }
 
 #[cfg(test)]
@@ -124,5 +153,11 @@ mod tests {
         ];
         assert_eq!(source.differences(&copy), expected);
         assert_eq!(Inventory::default().differences(&source), [""; 0]);
+
+        let rehearse = |before: &Inventory, has_warnings| {
+            source.without_changes_since(before, &copy, has_warnings).differences(&copy)
+        };
+        assert_eq!(rehearse(&source, true), [expected[0], expected[1], expected[3]]);
+        assert_eq!(rehearse(&Inventory::default(), false), [""; 0]);
     }
 }

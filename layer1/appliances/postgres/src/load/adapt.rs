@@ -1,4 +1,4 @@
-//! Rewrites the settings of a dumped database for a copy.
+//! Rewrites the settings and the comment of a dumped database for a copy.
 
 use super::script::{quote_identifier, split_identifier};
 
@@ -30,6 +30,12 @@ pub(super) fn setting(sql: &str, database: &str) -> Vec<String> {
         statements.push(format!("SET {assignment}"));
     }
     statements
+}
+
+/// The statement that gives `database` the comment of the dumped one.
+pub(super) fn comment(sql: &str, database: &str) -> Option<String> {
+    let (_, rest) = split_identifier(sql.strip_prefix("COMMENT ON DATABASE ")?)?;
+    Some(format!("COMMENT ON DATABASE {}{rest}", quote_identifier(database)))
 }
 
 #[cfg(test)]

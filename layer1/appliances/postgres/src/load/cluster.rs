@@ -188,8 +188,7 @@ impl Loader<'_> {
         let (database, role) = (quote_identifier(name), quote_identifier(&owner));
         self.admin.execute(create, &[]).await?;
         self.admin.batch_execute(&format!("ALTER DATABASE {database} OWNER TO {role}")).await?;
-        let query =
-            "SELECT rolsuper, rolpassword, rolcanlogin FROM pg_authid WHERE rolname = $1::text";
+        let query = "SELECT rolsuper, rolpassword, rolcanlogin, rolconnlimit FROM pg_authid WHERE rolname = $1::text";
         let row = self.admin.query_one(query, &[&owner]).await?;
         let is_superuser: bool = row.try_get(0)?;
         if !is_superuser {
@@ -203,7 +202,13 @@ impl Loader<'_> {
             let hash = row.try_get::<_, Option<&str>>(1)?.map_or("NULL".to_owned(), literal);
             let login = if row.try_get(2)? { "LOGIN" } else { "NOLOGIN" };
             let password = Secret::random();
-            let change = format!("ALTER ROLE {role} LOGIN PASSWORD {}", literal(&password.0));
+            // The disk guard may have left it without connections.
+            let limit: i32 = row.try_get(3)?;
+            let login = format!("{login} CONNECTION LIMIT {limit}");
+            let change = format!(
+                "ALTER ROLE {role} LOGIN CONNECTION LIMIT -1 PASSWORD {}",
+                literal(&password.0)
+            );
             self.admin.batch_execute(&change).await?;
             let client = self.target.connect_owner(name, &owner, &password).await;
             self.admin.batch_execute(&format!("ALTER ROLE {role} {login} PASSWORD {hash}")).await?;

@@ -59,7 +59,10 @@ impl Roles {
         let (mut action, mut object) = (action.to_owned(), object.to_owned());
         if let Some((creator, rest)) = action.strip_prefix(DEFAULTS).and_then(split_identifier) {
             if creator != *dumped_owner {
-                report_skipped(&creator, report);
+                // The read-only login can set default privileges, but creates no objects that would get them.
+                if creator != logins::reader(dumped_owner) {
+                    report_skipped(&creator, report);
+                }
                 return None;
             }
             action = format!("{DEFAULTS}CURRENT_USER{rest}");

@@ -55,6 +55,24 @@ struct Suspended {
     comment: Option<String>,
 }
 
+/// Since version 17, indexes and materialized views are built without the search path that their functions may need.
+fn search_path_hint(error: &tokio_postgres::Error) -> Option<String> {
+    const UNDEFINED: [SqlState; 3] =
+        [SqlState::UNDEFINED_FUNCTION, SqlState::UNDEFINED_OBJECT, SqlState::UNDEFINED_TABLE];
+    let error = error.as_db_error().filter(|error| UNDEFINED.contains(error.code()))?;
+    let function = error.where_()?.lines().find_map(|line| {
+        if let Some(rest) = line.strip_prefix("SQL function \"") {
+            let (name, _) = rest.rsplit_once('"')?;
+            return Some(quote_identifier(name));
+        }
+        let (signature, _) = line.strip_prefix("PL/pgSQL function ")?.split_once(") ")?;
+        Some(format!("{signature})"))
+    })?;
+    Some(format!(
+        ". If its function relies on the search path, run ALTER FUNCTION {function} SET search_path FROM CURRENT"
+    ))
+}
+
 /// The load of one database. A statement that fails is reported, and the load continues.
 pub(super) struct Session {
     /// Logged in as the owner. `SET ROLE` would not do, because the app's functions could reset it.
@@ -186,7 +204,7 @@ impl Session {
         if self.client.is_closed() || error.is_closed() {
             return self.fail(sql, error);
         }
-        let cause = self.report.cause(error);
+        let cause = self.report.cause(error) + &search_path_hint(error).unwrap_or_default();
         self.report.warn("not restored", sql, &cause);
     }
 
@@ -255,6 +273,10 @@ impl Session {
             });
         }
         Ok(())
+    }
+
+    pub(super) fn is_suspended(&self) -> bool {
+        self.suspended.is_some()
     }
 
     pub(super) async fn resume(&mut self) {

@@ -8,6 +8,8 @@ pub(super) enum Action {
     Run,
     /// It is specific to the source server: roles or the database itself.
     Skip,
+    /// It is the comment on the dumped database.
+    DatabaseComment,
     /// It grants or revokes privileges.
     Privilege,
     /// It creates Heroku's schema, which is skipped with a note.
@@ -44,7 +46,8 @@ pub(super) fn classify(sql: &str, words: &[&str]) -> Action {
         ["grant" | "revoke", ..] | ["alter", "default", "privileges", ..] => Action::Privilege,
         ["set" | "reset", "session", "authorization", ..] | ["set", "role", ..] => Action::Skip,
         ["alter", "database", ..] | ["alter", "role", _, "in", "database", ..] => Action::Setting,
-        ["create" | "drop", "database", ..] | ["comment", "on", "database", ..] => Action::Skip,
+        ["create" | "drop", "database", ..] => Action::Skip,
+        ["comment", "on", "database", ..] => Action::DatabaseComment,
         ["security", "label", ..] if has(&["on", "database"]) => Action::Skip,
         ["alter", rest @ ..] if changes_owner(rest) => Action::Skip,
         // Existing schemas and extensions are reused.

@@ -3,6 +3,8 @@
 //! The dump is never given to psql. Each statement goes to the server on a connection that logged in as the database's
 //! owner, so a dump can do exactly what the app can: it has no meta-commands, variables, files or programs.
 
+pub(crate) mod streamed;
+
 use std::io::{self, Read};
 
 use appliance_api::transfer::REASON_STATEMENT_FAILED;
@@ -15,7 +17,7 @@ use super::roles::{PUBLIC, Roles};
 use super::script::{Item, Script, Statement, split_identifier};
 use super::session::Session;
 use super::statement::{Action, classify};
-use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, downgrade, one_line};
+use super::{HAS_OBJECTS, LoadError, Report, SESSION_OPTIONS, Target, adapt, downgrade, one_line};
 use crate::databases::Database;
 use crate::{logins, sql};
 
@@ -64,6 +66,17 @@ impl Target<'_> {
         input: impl Read + Send + 'static,
         mode: Mode,
     ) -> Result<Vec<String>> {
+        self.upload(into, input, mode, Upload::run).await
+    }
+
+    /// Runs `work` in a thread of its own.
+    async fn upload<T: Send + 'static, F: Future<Output = Result<T>> + 'static>(
+        self,
+        into: &Database,
+        input: impl Read + Send + 'static,
+        mode: Mode,
+        work: fn(Upload) -> F,
+    ) -> Result<T> {
         // A database that the disk guard made read-only stays so.
         let options = SESSION_OPTIONS.replace("-c default_transaction_read_only=off", "");
         let options = if mode == Mode::Lenient { SESSION_OPTIONS } else { &options };
@@ -97,7 +110,7 @@ impl Target<'_> {
                 tokio::select! {
                     biased;
                     _ = abandoned => {}
-                    result = upload.run() => return result,
+                    result = work(upload) => return result,
                 }
                 // The connection closes only after its running statement, which keeps its locks until then.
                 drop(sql::with_timeout(cancel.cancel_query(NoTls)).await);
@@ -223,7 +236,7 @@ impl Upload {
             sql = downgrade::table(sql, |note| self.session.report.note(&note));
         }
         let words: Vec<_> = words.iter().map(String::as_str).collect();
-        if matches!(words[..], ["create" | "refresh" | "revoke", ..] | ["alter", "table", ..]) {
+        if ends_rows(&words) {
             self.session.resume().await;
         }
         if let Some((name, _)) = sql.strip_prefix("CREATE SCHEMA ").and_then(split_identifier) {
@@ -232,7 +245,13 @@ impl Upload {
         let Some(sql) = self.roles.policy(sql, &mut self.session.report) else { return Ok(()) };
         let result = match classify(&sql, &words) {
             Action::Privilege => self.privilege(&sql).await,
-            Action::Skip => Ok(()),
+            Action::DatabaseComment if self.mode == Mode::Lenient => {
+                match adapt::comment(&sql, &self.session.report.database) {
+                    Some(comment) => self.session.execute(&comment).await,
+                    None => Ok(()),
+                }
+            }
+            Action::Skip | Action::DatabaseComment => Ok(()),
             Action::Transaction if self.session.in_transaction => Ok(()),
             Action::Rollback => {
                 return Err(ApiError::validation_plain(format!(
@@ -417,6 +436,11 @@ impl Upload {
         ApiError::validation_plain(format!("cannot load the dump{origin}: {problem}"))
             .with_reason(REASON_STATEMENT_FAILED)
     }
+}
+
+/// Whether a statement that follows a `COPY` follows the last row.
+fn ends_rows(words: &[&str]) -> bool {
+    matches!(words, ["create" | "refresh" | "revoke", ..] | ["alter", "table", ..])
 }
 
 /// Skips the meta-commands that `pg_dump` writes, and refuses all others.

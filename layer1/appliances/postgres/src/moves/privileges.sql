@@ -6,6 +6,8 @@ WITH objects (catalog, id, part, owner, acl, kind) AS (
   UNION ALL SELECT c.tableoid, oid, attnum, relowner, attacl, 'c' FROM pg_attribute JOIN pg_class c ON oid = attrelid
     WHERE NOT attisdropped
   UNION ALL SELECT tableoid, oid, 0, proowner, proacl, 'f' FROM pg_proc
+    -- These are withheld from a read-only login, and stay so when it is removed.
+    WHERE NOT (pronamespace = 'pg_catalog'::regnamespace AND proname LIKE 'lo%' AND proacl::text LIKE '%pg_database_owner=%')
   -- Since version 17, a multirange has the privileges of its range.
   UNION ALL SELECT tableoid, oid, 0, typowner, typacl, 'T' FROM pg_type WHERE typtype <> 'm'
   UNION ALL SELECT tableoid, oid, 0, nspowner, coalesce(nspacl, acldefault('n', nspowner)), 'n' FROM pg_namespace
@@ -18,7 +20,7 @@ WITH objects (catalog, id, part, owner, acl, kind) AS (
   -- Default privileges in a schema start empty, like those of a column.
   UNION ALL SELECT tableoid, oid, 0, defaclrole, defaclacl,
     CASE defaclnamespace WHEN 0 THEN replace(defaclobjtype::text, 'S', 's') ELSE 'c' END FROM pg_default_acl
-    WHERE NOT starts_with(pg_get_userbyid(defaclrole), $3::text)
+    WHERE NOT starts_with(pg_get_userbyid(defaclrole), $3::text) AND pg_get_userbyid(defaclrole) <> $2::text
 ), described AS (
   SELECT CASE kind WHEN 'd' THEN 'the database' ELSE type || ' ' || replace(identity, quote_ident($1::text), 'owner') END AS name,
     owner, acl, is_provided,

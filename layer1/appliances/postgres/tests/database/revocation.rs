@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use appliance_api::provider::ProviderClient;
 use appliance_driver::Engine as _;
 use appliance_driver::conformance::Subject as _;
-use appliance_provider::Provisioned;
+use appliance_provider::{MoveStep, Provisioned};
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -99,7 +100,7 @@ async fn has_ended(session: &Client) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotation_ends_sessions_on_all_servers() {
+async fn a_lock_and_a_rotation_end_sessions_on_all_servers() {
     let subject = Subject::new();
     let (mut primary, following) = start_primary(&subject).await;
     let server = Server::new(following.upstream.port, &subject.tasks).await;
@@ -121,6 +122,23 @@ async fn a_rotation_ends_sessions_on_all_servers() {
     };
     server.rotate(&green).await;
     until_ended(&probe).await;
+
+    let provider = ProviderClient::new(server.api.clone(), "/databases");
+    let hash = format!("SELECT rolpassword FROM pg_authid WHERE oid = '{}'::regrole", red.role);
+    let password = server.admin(&hash).await;
+    let stale = server.hold(&on_replica(&red.url), "").await;
+    let neighbour = server.hold(&on_replica(&blue.url), "").await;
+    provider.move_step(&red.resource, &MoveStep::Lock).await.unwrap();
+    until_ended(&stale).await;
+    assert!(server.open(&on_replica(&red.url)).await.is_err());
+    assert!(server.open(&on_replica(&blue.visiting(&red))).await.is_err());
+    assert!(!has_ended(&neighbour).await);
+    drop(neighbour);
+    provider.move_step(&red.resource, &MoveStep::Unlock).await.unwrap();
+    while query(&on_replica(&red.url), "SELECT 1").await.is_err() {
+        assert!(started.elapsed() < TIMEOUT, "the replica stays locked");
+    }
+    assert_eq!(server.admin(&hash).await, password, "the replica would close the new sessions");
 
     let unrelated = server.hold(&blue.url, "").await;
     let reading = [
