@@ -24,6 +24,7 @@ mod yaml;
 
 pub use content::{Content, MAX_MOUNT_ENTRIES, collect, read_content};
 pub use diagnostic::{Diagnostic, Errors, Location};
+pub use dotenv::without_variable;
 pub use load::{DEFAULT_FILES, Options, load, merge};
 pub use model::*;
 pub use node::{Node, Value};

@@ -46,18 +46,17 @@ fn decode(bytes: &[u8], path: &ProjectPath, report: &mut Report) -> Option<Strin
         (_, Err(error)) => (line(error.valid_up_to()), "is not UTF-8 (it may be Windows-1252)"),
         (_, Ok(text)) => match text.find('\0') {
             Some(offset) => (line(offset), "contains a NUL byte"),
-            None => {
-                let text = text.trim_start_matches('\u{feff}');
-                // With only CR as its line ending, a file would be read as a single line.
-                return Some(if text.contains('\n') {
-                    text.into()
-                } else {
-                    text.replace('\r', "\n")
-                });
-            }
+            None => return Some(normalize(text)),
         },
     };
     let location = Location::new(path.as_str(), line);
     report.error(&location, format!("the file {problem}: save it as UTF-8 text"));
     None
+}
+
+/// Removes the byte order mark. With only CR as its line ending, a file would be read as a single line, so that is
+/// replaced. Every byte keeps its distance from the end.
+pub(crate) fn normalize(text: &str) -> String {
+    let text = text.trim_start_matches('\u{feff}');
+    if text.contains('\n') { text.into() } else { text.replace('\r', "\n") }
 }

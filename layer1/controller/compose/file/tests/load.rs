@@ -2,7 +2,7 @@
 
 use compose_file::{
     Content, File, MAX_FILE_SIZE, MAX_MOUNT_ENTRIES, Options, Project, ProjectPath, Snapshot,
-    collect, load, read_content,
+    collect, load, read_content, without_variable,
 };
 
 const WEB: &str = "services:\n  web:\n    image: nginx\n";
@@ -252,4 +252,23 @@ fn paths_that_leave_the_project_are_recognized() {
         let path = ProjectPath::default().join(path);
         assert_eq!((path.is_inside(), path.is_host_path()), (is_inside, is_host_path), "{path}");
     }
+}
+
+#[test]
+fn a_variable_is_removed_however_it_is_written() {
+    for (text, expected) in [
+        ("A=1\nKEY='{\n  \"auth\": \"x\"\n}'\nB=2\n", "A=1\nB=2\n"),
+        ("KEY=\"a:b@c \\\"\nd:e@f\" # two\r\nB=2\r\n", "B=2\r\n"),
+        ("KEY=x\n export\tKEY = 'y\nz'\nB=2\nKEY: x", "B=2\n"),
+        ("\u{feff}KEY=x\nB=2", "\u{feff}B=2"),
+        ("A=1\rKEY='x\ry'\rB=2\r", "A=1\rB=2\r"),
+        ("A='1' KEY=x\nKEY='x' B=2\n", "A='1'\n B=2\n"),
+        ("A=1\nKEY='x\ny\n", "A=1\n"),
+        ("A=1\nB='x\nKEY=y\n", "A=1\n"),
+    ] {
+        assert_eq!(without_variable(text.as_bytes(), "KEY", false).unwrap(), expected);
+    }
+    let unrelated = b"# KEY=\nKEY_2=1\nA='\nKEY=1\n'\nnot valid\n";
+    assert_eq!(without_variable(unrelated, "KEY", false), None);
+    assert!(without_variable(unrelated, "KEY", true).unwrap().ends_with("KEY=1\n'\n"));
 }

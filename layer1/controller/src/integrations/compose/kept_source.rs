@@ -1,6 +1,7 @@
 //! Keeps the files and options of each `up`, so that a project can be edited and compared without its directory.
 
 use axum::extract::Path;
+use compose_file::{ProjectPath, without_variable};
 use controller_api::{ComposeAction, ComposeOperation, ComposeSource, REGISTRY_AUTH, Role};
 use kit_http::{ApiError, Json, Query};
 use kit_ids::GroupId;
@@ -36,12 +37,13 @@ pub(crate) async fn get(
         None => (LATEST, "the project".to_owned()),
     };
     let source = sources::find(&client, &project.group.id, number).await?;
-    source.map(Json).ok_or_else(|| {
-        let text = format!(
+    let mut source = source.ok_or_else(|| {
+        ApiError::conflict(format!(
             "no source is stored for {what}: sources are stored by each `flynn compose up` since version 0.5.0"
-        );
-        ApiError::conflict(text).into()
-    })
+        ))
+    })?;
+    remove_registry_auth(&mut source);
+    Ok(Json(source))
 }
 
 /// Stores the source of an operation that starts. A rollback has that of the revision that it returns to.
@@ -54,15 +56,8 @@ pub(super) async fn record(
 ) -> Result<()> {
     if let Some(source) = &mut source {
         // Both apply to one request only.
-        source.variables.remove(REGISTRY_AUTH);
+        remove_registry_auth(source);
         source.pull = false;
-        for path in source.env_files.iter().map(String::as_str).chain([".env"]) {
-            if let Some(file) = source.files.get_mut(path) {
-                let lines = file.data.split_inclusive(|byte| *byte == b'\n');
-                file.data =
-                    lines.filter(|line| !sets_registry_auth(line)).flatten().copied().collect();
-            }
-        }
     } else if let (ComposeAction::Rollback, Some(number)) = (operation.action, revision) {
         source = sources::find(change.tx(), group, number).await?;
     } else {
@@ -71,9 +66,22 @@ pub(super) async fn record(
     sources::put(change, (group, LATEST), &operation.id, source.as_ref()).await
 }
 
-fn sets_registry_auth(line: &[u8]) -> bool {
-    let line = line.trim_ascii_start();
-    let line = line.strip_prefix(b"export ").unwrap_or(line).trim_ascii_start();
-    let rest = line.strip_prefix(REGISTRY_AUTH.as_bytes());
-    rest.is_some_and(|rest| matches!(rest.trim_ascii_start(), [b'=' | b':', ..]))
+/// Version 0.5.0 removed only the first line of a value. A file that was parsed has no other invalid lines, so those
+/// are removed too.
+fn remove_registry_auth(source: &mut ComposeSource) {
+    source.variables.remove(REGISTRY_AUTH);
+    let root = ProjectPath::default();
+    let directory = source.compose_files.first().map(|file| root.join(file).parent());
+    let default = directory.unwrap_or_default().join(".env");
+    let is_default_parsed = source.env_files.is_empty();
+    let parsed = source.env_files.iter().map(|path| (root.join(path), true));
+    for (path, is_parsed) in
+        parsed.chain([(default, is_default_parsed), (root.join(".env"), false)])
+    {
+        if let Some(file) = source.files.get_mut(path.as_str())
+            && let Some(text) = without_variable(&file.data, REGISTRY_AUTH, is_parsed)
+        {
+            file.data = text.into_bytes();
+        }
+    }
 }

@@ -63,6 +63,41 @@ async fn each_revision_and_the_latest_attempt_keep_their_source() {
     assert_eq!(world.count("compose_sources WHERE number = 1").await, 0);
 }
 
+#[tokio::test]
+async fn registry_credentials_are_removed_from_every_env_file() {
+    let world = World::start().await;
+    let config = "  \"auths\": {\"registry.invalid\": {\"auth\": \"bWU6c2VjcmV0\"}}\n}'\n";
+    let with_env = |secret: &str| {
+        let mut source = source(FILE);
+        source.env_files = vec!["./live.env".to_owned(), ".env".to_owned()];
+        for path in ["live.env", ".env"] {
+            source.files.insert(path.to_owned(), ComposeFile::new(format!("{secret}COLOR=red\n")));
+        }
+        source
+    };
+    let stored = async || world.api().compose_source("shop", None).await.unwrap();
+    world.apply(&ComposeRequest::up(with_env(&format!("{REGISTRY_AUTH}='{{\n{config}")))).await;
+    assert_eq!(stored().await, with_env(""));
+
+    // The default file is beside the first compose file.
+    let nested = |secret: &str| {
+        let mut source = source(FILE);
+        let file = source.files.remove("compose.yaml").unwrap();
+        source.compose_files = vec!["deploy/compose.yaml".to_owned()];
+        source.files.insert("deploy/compose.yaml".to_owned(), file);
+        let env = ComposeFile::new(format!("{secret}COLOR=red\n"));
+        source.files.insert("deploy/.env".to_owned(), env);
+        source
+    };
+    world.apply(&ComposeRequest::up(nested(&format!("{REGISTRY_AUTH}='{{\n{config}")))).await;
+    assert_eq!(stored().await, nested(""));
+
+    // Version 0.5.0 stored the value without its first line.
+    let earlier = serde_json::to_string(&with_env(config)).unwrap();
+    world.sql(&format!("UPDATE compose_sources SET source = $json${earlier}$json$")).await;
+    assert_eq!(stored().await, with_env(""));
+}
+
 #[test]
 fn sources_are_compared_by_line() {
     let old = source("a\nb\nc\nd\ne\nf\ng\nh\ni\n");
