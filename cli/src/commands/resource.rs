@@ -1,5 +1,6 @@
 //! `flynn resource`: an app's resources, such as databases.
 
+mod kept;
 mod list;
 mod servers;
 
@@ -7,7 +8,6 @@ use controller_api::{
     OperationKind, OperationRequest, Resource, Role, ServerOptions, resource_variables as variables,
 };
 use kit_ids::{OperationId, ResourceId};
-use kit_units::format_size;
 
 use crate::arguments::options::Listing;
 use crate::connection::{Controller, optional};
@@ -16,7 +16,7 @@ use crate::database::placement::{Placement, Size};
 use crate::database::resource::{explain_unknown_provider, id_of, required_id};
 use crate::database::{moves, operation};
 use crate::error::{Error, Result};
-use crate::render::{age, time};
+use crate::render::time;
 use crate::terminal::{expand_id, is_short_id};
 use crate::{deploy, role};
 
@@ -65,12 +65,24 @@ pub(crate) enum Action {
         /// Resource ID; required if the app has several
         resource: Option<String>,
     },
-    /// List removed resources that can be restored
+    /// List removed resources, and the copies that moves and restores have left
     Removed {
         #[arg(long)]
         json: bool,
         /// Name of the provider
         provider: String,
+    },
+    /// Destroy a removed resource or an old copy now, to free its disk space
+    Purge {
+        #[arg(short, long)]
+        yes: bool,
+        /// Server of the copy; required if several keep one with this ID
+        #[arg(long, value_name = "name")]
+        server: Option<String>,
+        /// Name of the provider
+        provider: String,
+        /// ID, as listed by `flynn resource removed`
+        id: String,
     },
     /// Restore a removed resource and attach it to the app
     Restore {
@@ -81,12 +93,15 @@ pub(crate) enum Action {
         /// ID, as listed by `flynn resource removed`
         removed: String,
     },
-    /// List the app's operations on resources, or follow one
+    /// List the app's operations on resources, or follow or cancel one
+    #[command(args_conflicts_with_subcommands = true)]
     Operations {
         #[arg(long)]
         json: bool,
         /// Operation ID
         id: Option<OperationId>,
+        #[command(subcommand)]
+        action: Option<operation::Action>,
     },
     /// Move all databases of your apps from the shared servers to their teams' servers
     ///
@@ -147,11 +162,19 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             operation::report(&done, "Attached", " and created release", context)
         }
         Some(Action::Detach { provider, resource }) => detach(&provider, resource, context).await,
-        Some(Action::Operations { json, id }) => operation::list(id, json, context).await,
+        Some(Action::Operations { action: Some(operation::Action::Cancel { id }), .. }) => {
+            crate::operation::cancel(&context.controller()?, &id, false, context).await
+        }
+        Some(Action::Operations { json, id, action: None }) => {
+            operation::list(id, json, context).await
+        }
         Some(Action::Remove { yes, provider, resource }) => {
             remove(yes, &provider, resource, context).await
         }
-        Some(Action::Removed { json, provider }) => removed(&provider, json, context).await,
+        Some(Action::Removed { json, provider }) => kept::list(&provider, json, context).await,
+        Some(Action::Purge { yes, server, provider, id }) => {
+            kept::purge(&provider, id, server.as_deref(), yes, context).await
+        }
         Some(Action::Restore { name, provider, removed }) => {
             let request = OperationRequest::new(OperationKind::Restore, &provider);
             let request = OperationRequest { name: name.alias, removed: Some(removed), ..request };
@@ -274,22 +297,6 @@ async fn print_restore_command(
         until.unwrap_or_default(),
         removed.id
     ))
-}
-
-async fn removed(provider: &str, json: bool, context: &mut Context<'_>) -> Result<()> {
-    let controller = context.controller()?;
-    let removed = controller.removed_resources(provider).await;
-    let removed = explain_unknown_provider(&controller, provider, removed).await?;
-    context.list(json, removed, ["ID", "APPS", "SIZE", "REMOVED", "KEPT UNTIL"], |resource| {
-        let until = resource.destroyed_at.map(time);
-        [
-            resource.id,
-            resource.apps.join(", "),
-            format_size(resource.bytes),
-            age(resource.removed_at),
-            until.unwrap_or_default(),
-        ]
-    })
 }
 
 /// The app's resource of the provider, if it has exactly one.

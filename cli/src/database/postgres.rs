@@ -8,7 +8,7 @@ use controller_api::resource_variables::Vars;
 use controller_api::{NewJob, Release};
 use kit_ids::ResourceId;
 
-use super::{POSTGRES, Resolved, transfer};
+use super::{POSTGRES, Resolved, activity, transfer};
 use crate::attached::{self, Ends, Source};
 use crate::connection::Controller;
 use crate::context::Context;
@@ -26,6 +26,10 @@ const CONNECTION_VARS: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABAS
 /// Exits with [`HIDDEN_ROWS`] if row-level security applies to the app's role. Only the provider can dump such a database.
 const CHECK_ROWS: &str = "[ \"$(psql -XAtc 'SELECT bool_or(row_security_active(oid)) FROM pg_class WHERE relrowsecurity' \
     2> /dev/null)\" != t ] || exit 77";
+
+/// Keeps a dump out of the app's slow queries, unless the server refuses that, as those of version 0.5.0 do.
+const UNTRACKED: &str = "export PGOPTIONS='-c pg_stat_statements.track=none'; \
+    psql -XAtc '' > /dev/null 2>&1 || unset PGOPTIONS";
 
 const HIDDEN_ROWS: u8 = 77;
 
@@ -95,10 +99,11 @@ impl Database {
 fn dump(database: &Database, format: &str) -> NewJob {
     let options = ["--no-owner", "--no-acl", "--encoding=UTF8", TCP_TIMEOUTS];
     if format == "plain" {
-        let command = ["-c", PLAIN, "dump", "--format=plain", "--clean", "--if-exists"];
+        let script = format!("{UNTRACKED}; {PLAIN}");
+        let command = ["-c", &script, "dump", "--format=plain", "--clean", "--if-exists"];
         return database.job("bash", &[&command[..], &options].concat());
     }
-    let script = format!("{CHECK_ROWS}; exec pg_dump \"$@\"");
+    let script = format!("{UNTRACKED}; {CHECK_ROWS}; exec pg_dump \"$@\"");
     database.job("bash", &[&["-c", &script, "dump", "--format=custom"][..], &options].concat())
 }
 
@@ -111,6 +116,8 @@ pub(crate) async fn run_dump(
     quiet: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
+    let database = &mut database.clone();
+    activity::avoid_connection_limit(&POSTGRES, controller, app, &mut database.env).await;
     let progress = transfer::dump_progress(output.as_deref(), quiet);
     let (job, ends) =
         (dump(database, format), Ends { input: Source::Nothing, output: output.clone() });

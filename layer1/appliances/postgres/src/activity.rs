@@ -7,6 +7,8 @@ use crate::databases::{order, rows};
 use crate::revocation::terminate;
 
 const SUPERUSERS: &str = "(SELECT oid FROM pg_roles WHERE rolsuper)";
+/// Keeps a session's statements out of the statistics. The dumps of the CLI set it too.
+pub(crate) const UNTRACKED: &str = "SET pg_stat_statements.track = none";
 const MAX_SLOW_QUERIES: usize = 20;
 
 pub(crate) async fn sessions(client: &Client, name: &str) -> Result<Vec<DatabaseSession>> {
@@ -40,6 +42,15 @@ pub(crate) async fn close(client: &Client, name: &str, session: Option<&str>) ->
     Ok(rows(client, &terminate(condition), &[&name, &pid]).await?.len())
 }
 
+/// Flynn's dumps, restores and checksums run as a database's owner, who may otherwise not run [`UNTRACKED`].
+pub(crate) async fn allow_untracked_sessions(client: &Client) -> Result<()> {
+    // Requests that run at the same time would fail on each other's change.
+    let grant = "DO $$BEGIN IF NOT has_parameter_privilege('public', 'pg_stat_statements.track', 'SET') THEN \
+         LOCK TABLE pg_parameter_acl IN SHARE ROW EXCLUSIVE MODE; \
+         GRANT SET ON PARAMETER pg_stat_statements.track TO PUBLIC; END IF; END$$";
+    order(client, grant).await
+}
+
 /// The server collects statistics of all databases. Their view is created in `postgres`, which apps cannot enter.
 pub(crate) async fn slow_queries(client: &Client, name: &str) -> Result<Vec<SlowQuery>> {
     if rows(client, "SELECT FROM pg_extension WHERE extname = 'pg_stat_statements'", &[])
@@ -51,7 +62,7 @@ pub(crate) async fn slow_queries(client: &Client, name: &str) -> Result<Vec<Slow
     let query = format!(
         "SELECT left(coalesce(query, ''), {}), calls, total_exec_time, max_exec_time FROM pg_stat_statements \
          WHERE dbid = (SELECT oid FROM pg_database WHERE datname = $1) AND userid NOT IN {SUPERUSERS} \
-         ORDER BY total_exec_time DESC LIMIT {MAX_SLOW_QUERIES}",
+         AND query NOT LIKE 'SET pg_stat_statements.track %' ORDER BY total_exec_time DESC LIMIT {MAX_SLOW_QUERIES}",
         DatabaseSession::MAX_QUERY
     );
     let found = rows(client, &query, &[&name]).await?;

@@ -18,6 +18,8 @@ const CONSOLE: &str = "console";
 const SALT_PREFIX: &str = "flynn: salt ";
 const GRANT_READING: &str = include_str!("logins/read.sql");
 pub(crate) const CLOSE_FUNCTIONS: &str = include_str!("logins/functions.sql");
+const CLOSE_LARGE_OBJECTS: &str = include_str!("logins/large_objects.sql");
+const ADOPT_LARGE_OBJECTS: &str = include_str!("logins/adopt.sql");
 /// Has a row if the role `$1` has a privilege on or in the database `$2`.
 const HAS_PRIVILEGES: &str = "SELECT FROM pg_shdepend, pg_database d WHERE datname = $2 AND deptype = 'a' \
      AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = $1) \
@@ -106,7 +108,7 @@ async fn ensure_reader(
     Ok(reader)
 }
 
-/// Its privileges keep it from changing tables. The setting also keeps it from creating large objects by mistake.
+/// Its privileges keep it from changing tables. It can turn the setting off, which only makes the errors clearer.
 async fn add_reader(
     target: Target<'_>,
     client: &Client,
@@ -118,8 +120,32 @@ async fn add_reader(
     force(target, client, &format!("ALTER ROLE \"{user}\" SET default_transaction_read_only = on"))
         .await?;
     let grants = format!("{}; {CLOSE_FUNCTIONS}", GRANT_READING.replace("@reader@", user));
+    confine_reader(target, &database.name, &database.user).await?;
     force(target, &enter(target, database).await?, &grants).await?;
     Ok(reader)
+}
+
+/// Keeps the read-only login from storing large objects, and gives the owner those that it has stored.
+async fn confine_reader(target: Target<'_>, name: &str, owner: &str) -> Result<()> {
+    let session = target.connect_admin(name).await;
+    let session = session.map_err(|error| failure("cannot connect to the database", &error))?;
+    force(target, &session, CLOSE_LARGE_OBJECTS).await?;
+    let adopt = ADOPT_LARGE_OBJECTS.replace("@reader@", &reader(owner));
+    force(target, &session, &adopt).await.map(drop)
+}
+
+/// Confines the read-only logins that version 0.5.0 has created. One database's failure does not stop the others.
+pub(crate) async fn confine_readers(target: Target<'_>, client: &Client) -> Result<()> {
+    let query = "SELECT datname::text, owner.rolname::text FROM pg_database JOIN pg_roles owner ON owner.oid = datdba \
+         WHERE datallowconn AND datname ~ '^[0-9a-f]{32}$' AND owner.rolname ~ '^[0-9a-f]{32}$' \
+         AND EXISTS (SELECT FROM pg_roles WHERE rolname = owner.rolname || $1::text)";
+    for row in rows(client, query, &[&reader("")]).await? {
+        let name: &str = row.get(0);
+        if let Err(error) = confine_reader(target, name, row.get(1)).await {
+            tracing::warn!(database = name, error = %error.message, "cannot confine a read-only login, retrying later");
+        }
+    }
+    Ok(())
 }
 
 async fn remove_reader(target: Target<'_>, client: &Client, database: &Database) -> Result<()> {
@@ -168,6 +194,7 @@ pub(crate) async fn refresh_reader(target: Target<'_>, database: &Database, chan
                 force(target, &enter(target, database).await?, &open).await?;
             }
             Change::Database => {
+                confine_reader(target, name, &database.user).await?;
                 if rows(&client, HAS_PRIVILEGES, &[user, name]).await?.is_empty() {
                     add_reader(target, &client, database, salt).await?;
                 }
@@ -197,6 +224,7 @@ async fn open_console(
          EXECUTE format('ALTER ROLE \"{user}\" VALID UNTIL %L', now() + interval '{CONSOLE_LIFETIME}'); END$$"
     );
     force(target, client, &statements).await?;
+    crate::disk_guard::admit_console(client, &database.name).await?;
     Ok(console)
 }
 

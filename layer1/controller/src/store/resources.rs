@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use appliance_api::provider::{LOCALE_VARIABLE, UNNAMED_LOCALE};
 use controller_api::resource_variables::{MIN_GENERATED_LENGTH, password_in};
-use controller_api::{
-    DatabaseEngine, EventType, META_SYSTEM_APP, Provider, RemovedResource, Resource,
-};
+use controller_api::{DatabaseEngine, EventType, META_SYSTEM_APP, Provider, Resource};
 use kit_ids::{AppId, ProviderId, ResourceId};
 use kit_pg::Row;
 
@@ -88,20 +86,18 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Resource>> {
     select(db, used, &[&app.as_str()]).await
 }
 
-/// Fills in the apps that used each removed resource.
-pub(crate) async fn add_former_apps(
+/// The names of the apps that used a resource when it was last removed.
+pub(crate) async fn former_apps(
     db: &impl Db,
     provider: &ProviderId,
-    removed: &mut [RemovedResource],
-) -> Result<()> {
+    external_id: &str,
+) -> Result<Vec<String>> {
     let query = "SELECT used_by FROM resources WHERE provider_id = $1::text::uuid \
          AND external_id = $2 AND deleted_at IS NOT NULL ORDER BY deleted_at DESC LIMIT 1";
-    for resource in removed {
-        if let Some(row) = db.query_opt(query, &[&provider.as_str(), &resource.id]).await? {
-            resource.apps = row.try_get("used_by")?;
-        }
-    }
-    Ok(())
+    let read = |row: &Row| Ok(row.try_get::<_, Vec<String>>("used_by")?);
+    Ok(super::first(db, query, &[&provider.as_str(), &external_id], read)
+        .await?
+        .unwrap_or_default())
 }
 
 pub(crate) async fn update_env(change: &Change<'_>, id: &str, resource: &Resource) -> Result<()> {
@@ -126,7 +122,8 @@ pub(crate) async fn delete(change: &Change<'_>, resource: &Resource) -> Result<(
     // The credentials in `env` are no longer valid. Point-in-time recovery still needs the locale.
     let kept = locale(resource).map(|it| (LOCALE_VARIABLE.to_owned(), it.to_owned()));
     let env = RESOURCE_ENV.encrypt(change, &BTreeMap::from_iter(kept))?;
-    let forget = "UPDATE resources SET deleted_at = now(), env = $2, used_by = ARRAY( \
+    let forget = "UPDATE resources SET deleted_at = now(), env = $2, \
+           former_servers = former_servers #- '{0,checksums}', used_by = ARRAY( \
            SELECT name FROM app_resources JOIN apps ON apps.id = app_id \
            WHERE resource_id = resources.id ORDER BY name) WHERE id = $1::text::uuid";
     change.tx().execute(forget, &[&id, &env]).await?;

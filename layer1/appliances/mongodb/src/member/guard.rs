@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::{META_DISK, Member, meta};
 use crate::extjson::{integer, items, text};
-use crate::users;
+use crate::users::{self, DISK_FULL};
 use crate::wire;
 
 const INTERVAL: Duration = Duration::from_millis(500);
@@ -22,7 +22,6 @@ const IDLE_INTERVALS: u32 = 10;
 const ALLOWANCE: i64 = 16 << 20;
 /// Each collection and each index is an open file.
 const MAX_FILES: i64 = 2000;
-const DISK_FULL: &str = "read-only, because it kept growing while a server's disk is nearly full";
 const TOO_MANY_FILES: &str = "read-only, because it has more than 2,000 collections and indexes";
 
 /// The value of a member's metadata [`META_DISK`].

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 
 use super::MongoDb;
 use crate::extjson::{items, text};
+use crate::wire::APPLICATION;
 
 /// The ID of the log message "Slow query".
 const SLOW_QUERY: u64 = 51803;
@@ -41,6 +42,9 @@ fn parse(line: &str, database: &str) -> Option<(String, f64)> {
     let (name, collection) = text(&operation["ns"]).split_once('.')?;
     // `$cmd` has the commands that manage users, and batches of writes, whose statements are also logged singly.
     if entry["id"] != SLOW_QUERY || name != database || collection == "$cmd" {
+        return None;
+    }
+    if operation["appName"] == APPLICATION {
         return None;
     }
     let mut command = operation.get("originatingCommand").unwrap_or(&operation["command"]).clone();

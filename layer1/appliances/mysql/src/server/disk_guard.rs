@@ -25,10 +25,10 @@ pub(super) async fn run(config: Config, data: Data) {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let Ok(space) = Space::of(&config.volume) else { continue };
         idle = (idle + 1) % IDLE_CHECKS;
-        if space == Space::Little || (space == Space::Enough && sizes.is_empty() && idle > 0) {
+        if space == Space::Enough && sizes.is_empty() && idle > 0 {
             continue;
         }
-        if let Err(error) = check(&config, &data, space == Space::Reserve, &mut sizes).await {
+        if let Err(error) = check(&config, &data, space, &mut sizes).await {
             tracing::debug!(%error, "cannot check database sizes");
         }
     }
@@ -38,7 +38,7 @@ pub(super) async fn run(config: Config, data: Data) {
 async fn check(
     config: &Config,
     data: &Data,
-    is_full: bool,
+    space: Space,
     sizes: &mut BTreeMap<String, u64>,
 ) -> Result<(), SqlError> {
     let mut server = Connection::open(LOCALHOST, config.port, ADMIN, &config.password.0).await?;
@@ -47,7 +47,19 @@ async fn check(
         "SELECT Db, User, Insert_priv FROM mysql.db WHERE User NOT LIKE '{DUMPER}%' \
          AND 'Y' IN (Insert_priv, Delete_priv) AND NOT @@read_only"
     );
-    for grant in server.query(&grants).await? {
+    let grants = server.query(&grants).await?;
+    if space == Space::Little {
+        // A restriction from before a restart must be lifted promptly too.
+        let restricted = grants.iter().filter(|grant| grant.at(2) == "N");
+        let names = Vec::from_iter(restricted.map(|grant| grant.at(0).to_owned()));
+        for name in &names {
+            sizes.entry(name.clone()).or_insert(u64::MAX);
+        }
+        // The rows that a user deletes to free space are written to these logs.
+        return if names.is_empty() { Ok(()) } else { delete_logs(&mut server).await };
+    }
+    let is_full = space == Space::Reserve;
+    for grant in grants {
         let (name, is_restricted) = (grant.at(0), grant.at(2) == "N");
         let (database, user) = (identifier(name), identifier(grant.at(1)));
         let statement = if is_full {
@@ -74,10 +86,13 @@ async fn check(
         server.execute(format!("KILL USER {user}")).await?;
     }
     if is_full {
-        // Files that a connected replica still reads are kept.
-        server.execute("PURGE BINARY LOGS BEFORE NOW()").await?;
-    } else {
-        sizes.clear();
+        return delete_logs(&mut server).await;
     }
+    sizes.clear();
     Ok(())
+}
+
+/// Files that a connected replica still reads are kept.
+async fn delete_logs(server: &mut Connection) -> Result<(), SqlError> {
+    server.execute("PURGE BINARY LOGS BEFORE NOW()").await
 }

@@ -1,10 +1,14 @@
 //! Sessions, slow queries, and the logins besides the owner's.
 
+use std::time::{Duration, Instant};
+
 use appliance_api::provider::{LoginRequest, MoveStep, Provisioned};
+use tokio_postgres::error::SqlState;
 
 use crate::server::Server;
-use crate::single_server::APP_CONNECTIONS;
-use crate::support::{query, superuser};
+use crate::single_server::{APP_CONNECTIONS, provisioner};
+use crate::streams::stream;
+use crate::support::{TIMEOUT, query, superuser};
 
 async fn run(resource: &Provisioned, sql: &str) -> Vec<String> {
     query(&resource.env["DATABASE_URL"], sql).await.unwrap()
@@ -40,6 +44,68 @@ async fn a_database_at_its_limit_reports_it_and_still_has_a_console() {
     assert!(provider.close_sessions(&shop, None).await.unwrap().count >= leaked.len() - 1);
     provider.rotate(&shop).await.unwrap();
     assert!(query(&console, "SELECT 1").await.is_err(), "a console outlives a rotation");
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_read_only_login_cannot_break_dumps_or_copies() {
+    let server = Server::start().await;
+    let provider = &server.provider;
+    let (shop, copy, other) = (server.create().await, server.create().await, server.create().await);
+    let reader = server.login(&shop, LoginRequest::AddReadOnly).await.unwrap();
+    let store = "BEGIN READ WRITE; SELECT lo_from_bytea(0, 'x'); COMMIT";
+    let is_denied = async |url: &str| {
+        let refused = query(url, store).await.err();
+        refused.is_some_and(|it| it.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE))
+    };
+    assert!(is_denied(&reader).await);
+
+    // A provider that starts confines the logins of version 0.5.0.
+    let admin =
+        superuser(server.port).replace("/postgres?", &format!("/{}?", shop.env["PGDATABASE"]));
+    let as_before = "DELETE FROM pg_init_privs WHERE objoid = 'lo_from_bytea'::regproc; \
+                     UPDATE pg_proc SET proacl = NULL WHERE proname = 'lo_from_bytea'";
+    query(&admin, as_before).await.unwrap();
+    query(&reader, store).await.unwrap();
+    provisioner(server.port, &server.tasks).await;
+    let read_all = "SELECT lo_get(oid) FROM pg_largeobject_metadata";
+    let started = Instant::now();
+    while query(&shop.env["DATABASE_URL"], read_all).await.is_err() {
+        assert!(started.elapsed() < TIMEOUT, "the owner cannot read a large object");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    assert!(is_denied(&reader).await);
+    run(&shop, store).await;
+
+    let defaults = format!(
+        "BEGIN READ WRITE; ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC, \"{}\"; COMMIT",
+        other.env["PGUSER"]
+    );
+    query(&reader, &defaults).await.unwrap();
+    let copied_reader = server.login(&copy, LoginRequest::AddReadOnly).await.unwrap();
+    let warnings = provider.copy(&copy, &shop).await.unwrap().finish(|_| {}).await.unwrap();
+    assert_eq!(warnings, [""; 0]);
+    let original = provider.move_step(&shop, &MoveStep::Checksum).await.unwrap();
+    let copied = provider.move_step(&copy, &MoveStep::Checksum).await.unwrap();
+    assert_eq!([original.differences(&copied), original.obstacles.clone()].concat(), [""; 0]);
+    assert!(is_denied(&copied_reader).await);
+    let moved = server.create().await;
+    server.login(&moved, LoginRequest::AddReadOnly).await;
+    assert_eq!(stream(provider, &shop, &moved).await.unwrap(), [""; 0]);
+    let streamed = provider.move_step(&moved, &MoveStep::Checksum).await.unwrap();
+    assert_eq!(original.differences(&streamed), [""; 0]);
+
+    // The functions stay withheld after the login's removal, but not in a copy.
+    server.login(&shop, LoginRequest::RemoveReadOnly).await;
+    provider.copy(&other, &shop).await.unwrap().finish(|_| {}).await.unwrap();
+    let original = provider.move_step(&shop, &MoveStep::Checksum).await.unwrap();
+    let copied = provider.move_step(&other, &MoveStep::Checksum).await.unwrap();
+    assert_eq!(original.differences(&copied), [""; 0]);
+
+    // The CLI's dumps connect like this.
+    let dump = format!("{}?options=-cpg_stat_statements.track%3Dnone", other.env["DATABASE_URL"]);
+    query(&dump, "SELECT 1").await.unwrap();
+    assert_eq!(provider.slow_queries(&other).await.unwrap(), []);
     server.stop().await;
 }
 

@@ -1,8 +1,10 @@
 //! An app that writes without end is stopped before the disk is full; other apps go on.
 
-use std::time::Instant;
+use std::fs::File;
+use std::path::Path;
+use std::time::{Duration, Instant};
 
-use appliance_api::provider::{ProviderClient, Provisioned};
+use appliance_api::provider::{LoginRequest, ProviderClient, Provisioned};
 use appliance_api::transfer::REASON_NO_SPACE;
 use appliance_driver::disk;
 use kit_tasks::Tasks;
@@ -10,8 +12,17 @@ use rustix::mount::{MountFlags, UnmountFlags, mount, unmount};
 use serde_json::Value;
 use tokio_postgres::error::SqlState;
 
+use crate::server::login;
 use crate::single_server::{provisioner, start, until_running};
 use crate::support::{TIMEOUT, free_port, query, superuser, until_answer, volume};
+
+/// Leaves this many bytes free, until the file is dropped.
+fn fill_up_to(volume: &Path, free: u64) -> File {
+    let ballast = tempfile::tempfile_in(volume).unwrap();
+    let bytes = disk::free_and_size(volume).unwrap().0 - free;
+    rustix::fs::fallocate(&ballast, rustix::fs::FallocateFlags::empty(), 0, bytes).unwrap();
+    ballast
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_database_that_grows_becomes_read_only() {
@@ -54,13 +65,88 @@ async fn only_the_database_that_grows_becomes_read_only() {
     }
     run(&other, "INSERT INTO small VALUES (2)").await.unwrap();
     let found: Value = api.get_json(&usage).await.unwrap();
-    assert!(found["problem"].as_str().unwrap().contains("refuses connections"), "{found}");
+    assert!(found["problem"].as_str().unwrap().contains("refuses the app's"), "{found}");
 
-    drop(ballast);
-    until_answer(&api, &usage, |usage| usage["problem"].is_null()).await;
+    assert_eq!(found["connections"]["limit"], 0, "the CLI would not use the console's login");
+
+    // The console works while the app is locked out, until it takes half of the reserve itself.
+    let provider = ProviderClient::new(api.clone(), "/databases");
+    let resource: Provisioned = serde_json::from_value(greedy.clone()).unwrap();
+    let console = login(&provider, &resource, LoginRequest::Console).await.unwrap();
+    query(&console, "SELECT count(*) FROM big").await.unwrap();
+    let more = fill_up_to(volume.path(), 200 << 20);
+    while !query(&console, overriding).await.is_err_and(is_closed) {
+        assert!(started.elapsed() < TIMEOUT, "a console can use up the reserve");
+    }
+    login(&provider, &resource, LoginRequest::Console).await;
+    assert!(run(&greedy, "SELECT 1").await.is_err_and(is_closed));
+    query(&console, "BEGIN READ WRITE; TRUNCATE big; COMMIT").await.unwrap();
+    while run(&greedy, "TABLE big").await.is_err() {
+        assert!(started.elapsed() < TIMEOUT, "the app cannot read again");
+    }
+
+    drop((ballast, more));
+    let found = until_answer(&api, &usage, |usage| usage["problem"].is_null()).await;
+    assert!(found["connections"]["limit"].as_u64() > Some(0), "{found}");
     // Its connections are ended once more.
     while run(&greedy, fill).await.is_err() {
         assert!(started.elapsed() < TIMEOUT, "it stays read-only");
+    }
+    tasks.shutdown(TIMEOUT).await;
+    unmount(volume.path(), UnmountFlags::DETACH).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleting_rows_and_a_full_vacuum_restore_writes() {
+    let volume = volume();
+    let port = free_port();
+    let tasks = Tasks::root("test");
+    mount("tmpfs", volume.path(), "tmpfs", MountFlags::empty(), Some(c"size=1200m")).unwrap();
+    std::fs::write(volume.path().join("was_primary"), "").unwrap();
+    until_running(&start(volume.path(), port, &tasks).await).await;
+    let api = provisioner(port, &tasks).await;
+    let shop: Provisioned = api.post_json("/databases", &Value::Null).await.unwrap();
+    let provider = ProviderClient::new(api, "/databases");
+    let run = async |sql: &str| query(&shop.env["DATABASE_URL"], sql).await;
+    let started = Instant::now();
+    let problem = async || {
+        assert!(started.elapsed() < TIMEOUT, "the database's state does not change");
+        provider.usage(&shop).await.unwrap().problem.filter(|it| it.contains("read-only"))
+    };
+    // Each row takes a page, so that little CPU time fills the disk.
+    let create = "CREATE TABLE big (n serial, line text) WITH (fillfactor = 10)";
+    run(create).await.unwrap();
+    let fill = |mib: u32| {
+        format!(
+            "INSERT INTO big (line) SELECT repeat('x', 700) FROM generate_series(1, 128 * {mib})"
+        )
+    };
+    run(&fill(240)).await.unwrap();
+    let _ballast = fill_up_to(volume.path(), 511 << 20);
+    while problem().await.is_none() {
+        drop(run(&format!("{}; SELECT pg_sleep(0.1)", fill(2))).await);
+    }
+    let text = problem().await.unwrap();
+    let (free, size) = disk::free_and_size(volume.path()).unwrap();
+    let missing: u64 = text.split(['M', ' ']).find_map(|word| word.parse().ok()).expect(&text);
+    assert!(missing.abs_diff(disk::missing(free, size) >> 20) <= 20, "{text}");
+
+    // The index makes the rewrite last for several checks of the guard.
+    let delete = "BEGIN READ WRITE; DELETE FROM big WHERE n > 128 * 24; \
+        CREATE FUNCTION slow(n int) RETURNS int IMMUTABLE LANGUAGE plpgsql AS $$BEGIN \
+          IF n = 1 THEN PERFORM pg_sleep(1.2); END IF; RETURN n; END$$; \
+        CREATE INDEX ON big (slow(n)); COMMIT";
+    // A connection that opens just as the database becomes read-only may still be terminated.
+    while run(delete).await.is_err() {
+        problem().await;
+    }
+    let psql = format!("{}?application_name=psql", shop.env["DATABASE_URL"]);
+    query(&psql, "VACUUM FULL big").await.unwrap();
+    while problem().await.is_some() {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    while run(&fill(1)).await.is_err() {
+        problem().await;
     }
     tasks.shutdown(TIMEOUT).await;
     unmount(volume.path(), UnmountFlags::DETACH).unwrap();

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use appliance_provider::{ApiError, Connections, ResourceUsage, Result, failure};
+use appliance_api::limits::redis_connections;
+use appliance_provider::{ApiError, Connections, ResourceUsage, Result, failure, space};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::State;
@@ -50,8 +51,13 @@ async fn usage(State(api): State<Arc<Api>>, headers: HeaderMap) -> Result<Json<R
     let info = api.node.lock().await.info().await;
     let info = info.map_err(|error| failure("cannot query the server", &error))?;
     let max_memory = api.config.max_memory();
-    let problem = if api.data.is_disk_full() || info.text("aof_last_write_status") == "err" {
-        Some("the disk of its host is full: writes are refused".to_owned())
+    // One connection is the driver's.
+    let open = info.number("connected_clients").saturating_sub(1);
+    let limit = info.number("maxclients");
+    let missing = api.data.missing_space_for(0);
+    let problem = if missing > 0 || info.text("aof_last_write_status") == "err" {
+        let amount = space::describe_missing(missing);
+        Some(format!("the disk of its host is full: writes are refused until {amount} is free"))
     } else if api.config.eviction == "noeviction"
         && info.number("used_memory") > max_memory.0 / 100 * 95
     {
@@ -59,6 +65,14 @@ async fn usage(State(api): State<Arc<Api>>, headers: HeaderMap) -> Result<Json<R
             "its {} of memory are full: delete keys, or raise the memory limit with `flynn redis settings --memory SIZE`",
             max_memory.rounded()
         ))
+    } else if open >= limit / 10 * 9 {
+        let hint = match limit < redis_connections(u64::MAX).into() {
+            true => {
+                ". The limit follows the memory: raise it with `flynn redis settings --memory SIZE`"
+            }
+            false => "",
+        };
+        Some(format!("{open} of its {limit} connections are in use{hint}"))
     } else {
         None
     };
@@ -67,12 +81,7 @@ async fn usage(State(api): State<Arc<Api>>, headers: HeaderMap) -> Result<Json<R
         version: info.text("valkey_version").to_owned(),
         problem,
         memory_used: Some(info.number("used_memory")),
-        connections: Some(Connections {
-            // One connection is the driver's.
-            open: info.number("connected_clients").saturating_sub(1),
-            limit: Some(info.number("maxclients")),
-            is_limit_shared: false,
-        }),
+        connections: Some(Connections { open, limit: Some(limit), is_limit_shared: false }),
         ..ResourceUsage::default()
     }))
 }

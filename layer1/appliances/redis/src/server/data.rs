@@ -80,9 +80,14 @@ impl Data {
     }
 
     pub(super) fn lacks_space_for(&self, bytes: u64) -> bool {
-        rustix::fs::statvfs(&self.volume).is_ok_and(|disk| {
+        self.missing_space_for(bytes) > 0
+    }
+
+    /// The bytes that have to be freed before `bytes` fit beside the reserve.
+    pub(super) fn missing_space_for(&self, bytes: u64) -> u64 {
+        rustix::fs::statvfs(&self.volume).map_or(0, |disk| {
             let reserve = (disk.f_blocks * disk.f_frsize / 20).min(MAX_RESERVE.0);
-            disk.f_bavail * disk.f_frsize < reserve.saturating_add(bytes)
+            reserve.saturating_add(bytes).saturating_sub(disk.f_bavail * disk.f_frsize)
         })
     }
 

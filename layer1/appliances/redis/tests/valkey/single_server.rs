@@ -51,7 +51,8 @@ async fn a_full_disk_or_full_memory_refuses_writes_and_keeps_the_data() {
     std::fs::write(volume.join("ballast"), vec![1; (19 << 20) + (512 << 10)]).unwrap();
     let is_closed = async || client.call(&["SET", "more", "1"]).await.err();
     until("writes are refused", is_closed).await;
-    assert!(problem().await.unwrap().contains("disk"));
+    let full = "the disk of its host is full: writes are refused until another 1MB is free";
+    assert_eq!(problem().await.unwrap(), full);
     let restore = Request::new(axum::http::Method::PUT, "/dump").body(REDIS_6_DUMP);
     let error = api.send(restore).await.unwrap_err();
     assert!(error.to_string().contains("not enough free disk space"), "{error}");
@@ -67,6 +68,25 @@ async fn a_full_disk_or_full_memory_refuses_writes_and_keeps_the_data() {
     assert_eq!(call(&["GET", "kept"]).await, "yes");
     peer.stop();
     unmount(&volume, UnmountFlags::DETACH).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_connection_limit_follows_the_memory() {
+    let tasks = Tasks::root("test");
+    let discoverd = Discoverd::start(&tasks).await;
+    let mut peer = Peer::new(SERVICE, &discoverd.servers);
+    peer.start();
+    discoverd.call(SERVICE, PASSWORD, &["PING"]).await;
+    let mut clients = Vec::new();
+    for _ in 0..900 {
+        clients.push(peer.admin().await.unwrap());
+    }
+    let api = peer.api(2).key("admin").build().unwrap();
+    let problem = api.get_json::<ResourceUsage>("/usage").await.unwrap().problem.unwrap();
+    assert!(
+        problem.contains("its 1000 connections are in use. The limit follows the memory"),
+        "{problem}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,7 +10,7 @@ use kit_http::{ApiError, Query};
 use super::restorable::{Guard, Options};
 use crate::apps::resources::servers::removed::Servers;
 use crate::apps::resources::servers::{self, endpoints, has_own_providers, names};
-use crate::apps::resources::{engines, provisioning};
+use crate::apps::resources::{backups, engines, provisioning};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::{Backends, Controller};
@@ -64,6 +64,9 @@ async fn is_unused(controller: &Controller, app: &App) -> Result<bool> {
     if !store::team_servers::resources(&client, &app.name).await?.is_empty()
         || store::team_servers::is_awaited(&client, &id, GRACE).await?
     {
+        return Ok(false);
+    }
+    if backups::needs_server(&client, app).await? {
         return Ok(false);
     }
     let server = servers::find(&client, &app.name).await?;

@@ -1,10 +1,16 @@
 //! Forwards requests about a database's continuous backup to its backup service.
 
+use std::time::Duration;
+
 use axum::extract::{Extension, Path};
-use controller_api::{DatabaseBackups, DatabaseRestore, DatabaseRestoreRequest, RestoreDrill};
+use controller_api::{
+    App, CONTINUOUS_BACKUP_APP, CONTINUOUS_BACKUP_KEEP_DAYS, DatabaseBackups, DatabaseEngine,
+    DatabaseRestore, DatabaseRestoreRequest, RestoreDrill, ServerKind,
+};
 use kit_http::{ApiError, ClientError, Json, encode_component};
 use kit_pg::GenericClient;
 
+use crate::apps::releases;
 use crate::apps::resources::rights::{self, Need};
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
@@ -47,6 +53,25 @@ pub(crate) async fn get(
         withhold(&mut server.problems, server.drill.as_mut());
     }
     Ok(Json(backups))
+}
+
+/// Whether the continuous backup can still restore a database to a time at which it was on this team's server. Only an
+/// existing server's backup can be replayed.
+pub(crate) async fn needs_server(db: &impl GenericClient, server: &App) -> Result<bool> {
+    if server.database_provider() != Some(DatabaseEngine::POSTGRES.provider)
+        || server.server_kind() == Some(ServerKind::Previews)
+    {
+        return Ok(false);
+    }
+    let Some(service) = optional(store::apps::find(db, CONTINUOUS_BACKUP_APP).await)? else {
+        return Ok(false);
+    };
+    let (_, is_enabled) = store::desired::of_app(db, &service).await?;
+    let (variable, default) = CONTINUOUS_BACKUP_KEEP_DAYS;
+    let env = releases::current_or_empty(db, &service).await?.env;
+    let days: u16 = env.get(variable).and_then(|days| days.parse().ok()).unwrap_or(default);
+    let window = Duration::from_secs(u64::from(days) * 24 * 3600);
+    Ok(is_enabled && store::kept_copies::has_left(db, &server.name, window).await?)
 }
 
 fn withhold(problems: &mut Vec<String>, drill: Option<&mut RestoreDrill>) {

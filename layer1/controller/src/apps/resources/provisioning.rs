@@ -117,11 +117,9 @@ pub(crate) async fn removed(
     controller: &impl Backends,
     provider: &Provider,
 ) -> Result<Vec<RemovedResource>> {
-    let shared = match engines::is_in_use(controller, provider).await? {
-        true => removed_by(controller, provider).await?,
-        false => Vec::new(),
-    };
-    servers::removed::merge(controller, provider, shared).await
+    let selection = servers::removed::Selection { moved: false, id: None };
+    let copies = servers::removed::list(controller, provider, selection).await?;
+    Ok(copies.into_iter().map(|copy| copy.removed).collect())
 }
 
 /// What the provider at this URL keeps; nothing if it does not support the request.

@@ -46,6 +46,13 @@ impl ProvisionRequest {
         config: Value,
     ) -> Result<Self> {
         let id = store::provision_requests::insert(db, &provider, &config).await?;
+        // A purge that starts after this check finds the stored request.
+        if let Some(removed) = config["restore"].as_str()
+            && let Err(error) = super::kept::refuse_during_purge(db, &[removed.to_owned()]).await
+        {
+            store::provision_requests::delete(db, &id).await?;
+            return Err(error);
+        }
         Ok(Self::new(id, &provider, placement, config))
     }
 

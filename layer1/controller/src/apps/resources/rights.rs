@@ -1,7 +1,7 @@
 //! Who may use a resource. Every attached app has its credentials, so a role on any of them allows reading it. Only the
 //! admins of its owner may change, share or remove it.
 
-use controller_api::{App, RemovedResource, Resource, Role};
+use controller_api::{App, Resource, Role};
 use kit_http::ApiError;
 use kit_ids::{AppId, ProviderId};
 use kit_pg::GenericClient;
@@ -128,6 +128,9 @@ pub(super) async fn check_provision(
     apps: &[App],
     config: &Value,
 ) -> Result<()> {
+    if let Some(id) = config.get(RESTORE).and_then(Value::as_str) {
+        super::kept::refuse_old_copy(db, caller, provider, id).await?;
+    }
     if caller.is_cluster_admin() {
         if let Some(id) = config.get(RESTORE).and_then(Value::as_str) {
             let removed = optional(store::resources::find_removed(db, provider, id).await)?;
@@ -156,24 +159,4 @@ pub(super) async fn check_provision(
     let unknown =
         "does not name a removed resource of your apps: it was already restored or destroyed";
     checked.await.map_err(|error| error.if_not_found(Error::field(RESTORE, unknown)))
-}
-
-/// The removed resources whose owner the caller sees. Each names only its owner, because the recorded names of other
-/// apps may have been reused.
-pub(super) async fn filter_removed(
-    db: &impl GenericClient,
-    caller: &Caller,
-    provider: &ProviderId,
-    removed: Vec<RemovedResource>,
-) -> Result<Vec<RemovedResource>> {
-    let mut visible = Vec::new();
-    for resource in removed {
-        let found = optional(store::resources::find_removed(db, provider, &resource.id).await)?;
-        let Some(owner) = found.and_then(|owned| owned.owner) else { continue };
-        if caller.role_on_app_id(db, &owner).await?.is_some() {
-            let apps = vec![store::resources::app_name(db, &owner).await?];
-            visible.push(RemovedResource { apps, ..resource });
-        }
-    }
-    Ok(visible)
 }

@@ -14,7 +14,7 @@ use crate::store;
 use crate::store::backup_setups::Settings;
 
 const LOCATION: &str = "BACKUP_TO";
-const KEEP_DAYS: &str = "BACKUP_KEEP_DAYS";
+const KEEP_DAYS: &str = controller_api::CONTINUOUS_BACKUP_KEEP_DAYS.0;
 /// The private keys, separated by spaces.
 const KEYS: &str = "BACKUP_KEYS";
 /// The mount point of the host's directory in the job.

@@ -52,6 +52,29 @@ fn databases(world: &World) -> [Vec<String>; 2] {
 }
 
 #[tokio::test]
+async fn a_replaced_database_is_not_purged_during_an_undo() {
+    let world = prepare().await;
+    let restore = world.run(&replace("shop", &["postgres"])).await;
+    let api = world.admin.api();
+    let purge = async || {
+        let copy = api.kept_copies("postgres").await.unwrap().remove(0);
+        assert_eq!(copy.reason, controller_api::KeptReason::Replaced);
+        let request = controller_api::PurgeRequest { id: copy.removed.id, server: None };
+        api.purge_copy("postgres", &request).await.map_err(|error| error.to_string())
+    };
+    let pause = world.provider("postgres").pause_before(Call::UndoRemoval);
+    let meanwhile = async {
+        pause.reached().await;
+        assert_has(&purge().await.unwrap_err(), "its undo");
+        drop(pause);
+    };
+    let (undone, ()) = tokio::join!(undo(&world, &restore), meanwhile);
+    purge().await.unwrap();
+    assert_eq!(databases(&world), [vec!["new".to_owned()], Vec::new()]);
+    assert_has(&undo(&world, &undone.unwrap()).await.unwrap_err(), "no longer kept");
+}
+
+#[tokio::test]
 async fn a_replacement_keeps_the_size_the_server_and_the_logins() {
     let world = World::start().await;
     world.shop("shop", &["postgres"]).await;

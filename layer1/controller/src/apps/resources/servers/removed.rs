@@ -1,14 +1,14 @@
-//! Lists the removed resources that the servers of teams still keep.
+//! Lists the copies that the servers still keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use controller_api::{App, Provider, RemovedResource};
+use controller_api::{App, DatabaseEngine, KeptCopy, KeptReason, Provider, RemovedResource};
 use futures_util::StreamExt as _;
 use kit_pg::GenericClient;
 
 use super::{Server, has_own_providers};
-use crate::apps::resources::provisioning;
+use crate::apps::resources::{engines, provisioning};
 use crate::error::{Error, Result};
 use crate::state::Backends;
 use crate::store;
@@ -20,38 +20,79 @@ const MAX_AGE: Duration = Duration::from_secs(400 * 24 * 3600);
 const TIMEOUT: Duration = Duration::from_secs(5);
 const CONCURRENT_REQUESTS: usize = 32;
 
-/// Adds the removed resources of all servers to `shared`, those of the registered provider. A copy is listed only on
-/// the server in the resource's last record, so the source of a move cannot be restored.
-pub(crate) async fn merge(
+/// Which copies are listed.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Selection<'a> {
+    /// Whether it includes the old copies of moved databases, which cannot be restored.
+    pub(crate) moved: bool,
+    /// `None` selects all databases.
+    pub(crate) id: Option<&'a str>,
+}
+
+/// The name under which the copies of the registered provider are listed.
+pub(crate) fn shared_name(provider: &Provider) -> &'static str {
+    DatabaseEngine::find(&provider.name).and_then(|engine| engine.service).unwrap_or_default()
+}
+
+/// The copies that the registered provider and the servers of teams keep. It starts no engine. A team's server may
+/// claim any ID, so its copy counts only if the records say that the database was removed or moved from there.
+pub(crate) async fn list(
     controller: &impl Backends,
     provider: &Provider,
-    mut shared: Vec<RemovedResource>,
-) -> Result<Vec<RemovedResource>> {
+    selection: Selection<'_>,
+) -> Result<Vec<KeptCopy>> {
+    let is_selected = |id: &str| selection.id.is_none_or(|selected| selected == id);
+    let mut shared = match engines::is_in_use(controller, provider).await? {
+        true => provisioning::removed_by(controller, provider).await?,
+        false => Vec::new(),
+    };
+    shared.retain(|it| is_selected(&it.id));
+    let on_shared =
+        |removed, reason| KeptCopy { removed, server: shared_name(provider).to_owned(), reason };
     if !has_own_providers(&provider.name) {
-        return Ok(shared);
+        return Ok(shared.into_iter().map(|it| on_shared(it, KeptReason::Removed)).collect());
     }
     let client = controller.client().await?;
     let mut records = store::team_servers::removed(&client, MAX_AGE).await?;
     records.retain(|it| it.provider == provider.name);
     let mut live = store::team_servers::placed(&client, None).await?;
     live.retain(|it| it.provider == provider.name);
-    let moved = BTreeSet::from_iter(live.iter().chain(&records).map(|it| it.external_id.clone()));
-    shared.retain(|it| !moved.contains(&it.id));
+    let elsewhere =
+        BTreeSet::from_iter(live.iter().chain(&records).map(|it| it.external_id.clone()));
 
-    let mut recorded = BTreeMap::<String, BTreeSet<String>>::new();
+    let mut recorded = BTreeMap::<Option<String>, BTreeMap<String, KeptReason>>::new();
+    let mut add = |server, id: String, reason| {
+        if is_selected(&id) {
+            recorded.entry(server).or_default().insert(id, reason);
+        }
+    };
     for record in records {
-        recorded.entry(record.server).or_default().insert(record.external_id);
+        add(Some(record.server), record.external_id, KeptReason::Removed);
+    }
+    if selection.moved {
+        for (id, server) in store::kept_copies::former_servers(&client, provider, MAX_AGE).await? {
+            add(server, id, KeptReason::Moved);
+        }
+    }
+    let left_shared = recorded.remove(&None).unwrap_or_default();
+    let mut copies = Vec::new();
+    for removed in shared {
+        if left_shared.contains_key(&removed.id) {
+            copies.push(on_shared(removed, KeptReason::Moved));
+        } else if !elsewhere.contains(&removed.id) {
+            copies.push(on_shared(removed, KeptReason::Removed));
+        }
     }
     let mut requests = Vec::new();
     for app in super::list(&client).await? {
-        if let Some(ids) = recorded.remove(&app.name) {
-            requests.push(kept_on(controller, Server::new(app, provider), ids));
+        if let Some(reasons) = recorded.remove(&Some(app.name.clone())) {
+            requests.push(kept_on(controller, Server::new(app, provider), reasons));
         }
     }
     drop(client);
     let responses = futures_util::stream::iter(requests).buffer_unordered(CONCURRENT_REQUESTS);
-    shared.extend(responses.collect::<Vec<_>>().await.into_iter().flatten());
-    Ok(shared)
+    copies.extend(responses.collect::<Vec<_>>().await.into_iter().flatten());
+    Ok(copies)
 }
 
 /// A removed database on the server of another team than its app's.
@@ -101,7 +142,8 @@ pub(crate) async fn expired(controller: &impl Backends, servers: &Servers) -> Re
     for Foreign { record, .. } in of_other_teams(&client, servers).await? {
         let server = super::find(&client, &record.server).await?;
         requests.push(async move {
-            let kept = kept_on(controller, server, BTreeSet::from([record.external_id])).await;
+            let reasons = BTreeMap::from([(record.external_id, KeptReason::Removed)]);
+            let kept = kept_on(controller, server, reasons).await;
             kept.is_empty().then_some(record.id)
         });
     }
@@ -110,21 +152,23 @@ pub(crate) async fn expired(controller: &impl Backends, servers: &Servers) -> Re
     Ok(responses.collect::<Vec<_>>().await.into_iter().flatten().collect())
 }
 
-/// While a server does not respond, it may keep all that were removed from it.
+/// The server's copies among those in `reasons`. While it does not respond, it may keep them all.
 async fn kept_on(
     controller: &impl Backends,
     server: Server,
-    mut ids: BTreeSet<String>,
-) -> Vec<RemovedResource> {
+    mut reasons: BTreeMap<String, KeptReason>,
+) -> Vec<KeptCopy> {
     let listed =
         tokio::time::timeout(TIMEOUT, provisioning::removed_by(controller, &server.provider));
-    let Ok(Ok(mut listed)) = listed.await else {
+    let listed = listed.await.ok().and_then(Result::ok).unwrap_or_else(|| {
         tracing::warn!(server = %server.app.name, "cannot list the removed databases of a server");
-        return ids
-            .into_iter()
-            .map(|id| RemovedResource { id, ..RemovedResource::default() })
-            .collect();
-    };
-    listed.retain(|it| ids.remove(&it.id));
-    listed
+        let unknown =
+            |id: &String| RemovedResource { id: id.clone(), ..RemovedResource::default() };
+        reasons.keys().map(unknown).collect()
+    });
+    let copies = listed.into_iter().filter_map(|removed| {
+        let reason = reasons.remove(&removed.id)?;
+        Some(KeptCopy { removed, server: server.app.name.clone(), reason })
+    });
+    copies.collect()
 }

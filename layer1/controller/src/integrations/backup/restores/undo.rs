@@ -7,6 +7,7 @@ use kit_ids::OperationId;
 use kit_pg::GenericClient;
 
 use crate::apps::releases::Author;
+use crate::apps::resources::kept;
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::state::Controller;
@@ -31,6 +32,8 @@ pub(crate) async fn start(
     store::operations::lock_starts(&change).await?;
     let restore = super::find(change.tx(), &caller, &id).await?;
     let mut undone = check(&restore, store::restores::replaced(change.tx(), &restore.id).await?)?;
+    let reopened = Vec::from_iter(undone.database_ids().into_iter().map(|(_, id)| id));
+    kept::refuse_during_purge(change.tx(), &reopened).await?;
     // All other apps keep their current release, and only follow the data.
     undone.apps.retain(|app| restore.only.is_empty() && undone.targets.contains(&app.id));
     let target = current_name(change.tx(), &restore, &undone.target).await?;
