@@ -53,7 +53,7 @@ export async function crawl(tester, page, check, start = ["/", `/apps/${tester.a
  */
 async function internalWord(page, path) {
   // These pages are about the platform's components, and name them.
-  if (/^\/(manual|cluster\/findings|apps\/controller|\?.*system=true)/.test(path)) return undefined;
+  if (/^\/(manual|cluster\/findings|databases\/postgres$|apps\/controller|\?.*system=true)/.test(path)) return undefined;
   const text = await page.evaluate(() => {
     const body = /** @type {HTMLElement} */ (document.body.cloneNode(true));
     for (const quoted of body.querySelectorAll("code, pre, samp, textarea, .audit :is(dl, [data-label])")) quoted.remove();

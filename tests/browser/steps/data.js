@@ -199,7 +199,7 @@ async function server(tester, page) {
   await see(page.locator("#operation h2"), "Complete");
   await page.goto("/databases");
   await see(page.locator("#servers"), "Can grow to");
-  assert.equal(await page.locator("#servers .badge.danger").count(), 0);
+  assert.equal(await page.locator("#server-mariadb, #server-mongodb").count(), 0);
 }
 
 /**

@@ -24,7 +24,7 @@ pub(crate) struct Shop {
     pub(crate) id: String,
     /// The path of the database's page.
     pub(crate) database: String,
-    /// The server's name.
+    /// The name of the server's app.
     pub(crate) name: String,
     /// The path of the server's page.
     pub(crate) server: String,

@@ -127,7 +127,6 @@ async fn the_pages_of_database_servers_render() {
         format!("{server}#Resize"),
         format!("{server}#Purge"),
         format!("{server}/settings"),
-        format!("/databases/{other}"),
         "/databases/postgres".to_owned(),
         "/databases".to_owned(),
         "/apps/blog/data".to_owned(),
@@ -135,6 +134,7 @@ async fn the_pages_of_database_servers_render() {
         format!("{database}#Move or upgrade"),
     ];
     visit(site, &admin, "servers", &pages.each_ref().map(String::as_str)).await;
+    visit(site, &admin, "degraded", &[&format!("/databases/{other}")]).await;
 
     shop.provider.set_data(&shop.id, b"5 rows (checksum b)");
     let check = admin.post(&format!("{database}/undo"), &[]).await.location;

@@ -134,8 +134,10 @@ async fn templates_get_a_managed_database_and_come_from_other_catalogs() {
     let started = admin.post(form, &[("_page", form), ("name", "news")]).await;
     let page = finished(&admin, &started.location).await.body;
     assert!(page.contains("Managed postgres"), "{page}");
-    let home = admin.get("/").await.body;
-    assert!(home.contains("/apps/news-db") && !home.contains("Not deployed"), "{home}");
+    for path in ["/", "/?search=db"] {
+        let list = admin.get(path).await.body;
+        assert!(list.contains("/apps/news-db") && !list.contains("Not deployed"), "{list}");
+    }
 
     let text = |text: &'static str| axum::routing::get(move || std::future::ready(text));
     let catalog = axum::Router::new()

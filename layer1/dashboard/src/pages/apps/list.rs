@@ -128,10 +128,9 @@ impl Row {
 
     fn from_project(config: &Config, project: &ComposeProject, apps: &[&AppStatus]) -> Self {
         let mut group = Self::from_group(config, &project.name, apps);
-        // The app of a managed database or of a job has no running code, which only its service explains.
         for ((_, _, badge), status) in group.members.iter_mut().zip(apps) {
-            if let Some(service) = project.services.iter().find(|it| it.app == status.app.name) {
-                *badge = projects::service_badge(service);
+            if let Some(own) = service_badge(project, status) {
+                *badge = own;
             }
         }
         let (own, revision) = (projects::badge(project), project.revisions.first());
@@ -151,6 +150,11 @@ impl Row {
             ..group
         }
     }
+}
+
+/// The app of a managed database or of a job has no running code, which only its service explains.
+fn service_badge(project: &ComposeProject, status: &AppStatus) -> Option<Badge> {
+    project.services.iter().find(|it| it.app == status.app.name).map(projects::service_badge)
 }
 
 /// One row for each project, group and other app, by name.
@@ -252,7 +256,7 @@ async fn show(page: Page, Query(selection): Query<Selection>) -> View {
         AppStatusFilter { search: search.clone(), system, offset: 0, count: Some(MAX_APPS) };
     let (list, projects, cluster) = tokio::join!(
         api.app_statuses(&filter),
-        async { if is_home { api.compose_projects().await.ok() } else { None } },
+        async { if system { None } else { api.compose_projects().await.ok() } },
         async { if page.who.cluster_admin { Some(ClusterSummary::read(api).await) } else { None } },
     );
     // Without the list of projects, their apps are shown as groups.
@@ -261,8 +265,12 @@ async fn show(page: Page, Query(selection): Query<Selection>) -> View {
         let notices = notices(cluster.as_ref(), &list.apps, &projects);
         (grouped(config, &list.apps, &projects), notices, recent(&list.apps))
     } else {
-        let rows = Vec::from_iter(list.apps.iter().map(|status| Row::from_app(config, status)));
-        (rows, Vec::new(), Vec::new())
+        let row = |status| {
+            let row = Row::from_app(config, status);
+            let own = projects.iter().find_map(|project| service_badge(project, status));
+            Row { badge: own.unwrap_or(row.badge), ..row }
+        };
+        (list.apps.iter().map(row).collect(), Vec::new(), Vec::new())
     };
     rows.sort_by_key(|row| (row.badge.tone != Tone::Danger, row.badge.tone != Tone::Warning));
     let (row_count, end) = (rows.len(), offset.saturating_add(PAGE_SIZE));
