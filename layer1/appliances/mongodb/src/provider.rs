@@ -14,6 +14,7 @@ mod rotation;
 mod sessions;
 mod slow_queries;
 mod source;
+mod stream;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,9 +23,9 @@ use std::time::{Duration, Instant};
 use appliance_api::Timestamp;
 use appliance_driver::disk;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, DatabaseLogin, DatabaseSession, Description,
-    DirectoryFormat, Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned,
-    RemovedResource, ResourceUsage, Result, Secret, SlowQuery, failure,
+    ApiError, Connections, CopyMode, Creation, Database, DatabaseLogin, DatabaseSession,
+    Description, DirectoryFormat, Input, Inventory, LoginRequest, MoveStep, Output, Progress,
+    Provider, Provisioned, RemovedResource, ResourceUsage, Result, Secret, SlowQuery, failure,
 };
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -57,6 +58,8 @@ pub struct Config {
     /// The password of the user `flynn`.
     pub password: Secret,
     pub store: Store,
+    /// Whether the servers belong to a team, so that their limits follow their memory.
+    pub is_team_server: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +69,7 @@ pub struct MongoDb {
     transfers: Arc<RwLock<()>>,
     /// Held while a restore replaces collections, and while a dump lists them.
     swapping: Arc<Mutex<()>>,
+    tasks: Tasks,
 }
 
 impl From<wire::Error> for ApiError {
@@ -90,7 +94,12 @@ impl MongoDb {
         common: appliance_provider::Config,
         tasks: &Tasks,
     ) -> std::io::Result<Running> {
-        let provider = Self { config, transfers: Arc::default(), swapping: Arc::default() };
+        let provider = Self {
+            config,
+            transfers: Arc::default(),
+            swapping: Arc::default(),
+            tasks: tasks.clone(),
+        };
         let watcher = provider.clone();
         tasks.spawn_until_stop(
             "interrupted restores",
@@ -234,8 +243,8 @@ async fn server_version(connection: &mut Connection) -> Result<String> {
     Ok(text(&connection.admin(json!({"buildInfo": 1})).await?["version"]).to_owned())
 }
 
-/// MongoDB limits only the connections of all users together.
-async fn connections(admin: &mut Connection, database: &Database) -> Result<Connections> {
+/// MongoDB limits only the connections of all users together. Also returns how many of those are open.
+async fn connections(admin: &mut Connection, database: &Database) -> Result<(Connections, u64)> {
     let pipeline = json!([
         {"$currentOp": {"allUsers": true, "idleConnections": true}},
         {"$match": {"effectiveUsers.user": database.user}},
@@ -246,11 +255,12 @@ async fn connections(admin: &mut Connection, database: &Database) -> Result<Conn
     let status = admin.admin(json!({"serverStatus": 1})).await?;
     let number = |value: &Value| integer(value).unwrap_or(0).unsigned_abs();
     let all = &status["connections"];
-    Ok(Connections {
+    let connections = Connections {
         open: counted.first().map_or(0, |row| number(&row["open"])),
         limit: Some(number(&all["current"]) + number(&all["available"])),
         is_limit_shared: true,
-    })
+    };
+    Ok((connections, number(&all["current"])))
 }
 
 /// Why the servers' guard or a restore has restricted a database.
@@ -258,9 +268,33 @@ async fn restriction(admin: &mut Connection, database: &Database) -> Result<Opti
     Ok(users::current_restriction(admin, &database.name, &database.user).await?)
 }
 
+/// The restriction of a database, and the next steps if the disk is its cause.
+async fn problem(admin: &mut Connection, database: &Database) -> Result<Option<String>> {
+    let reason = restriction(admin, database).await?;
+    if reason.as_deref() != Some(users::DISK_FULL) {
+        return Ok(reason);
+    }
+    let missing = free_and_size(admin).await.map_or(0, |(free, size)| disk::missing(free, size));
+    let delete = "drop collections in `flynn mongodb console`";
+    let steps = appliance_provider::space::next_steps(missing, "mongodb", delete);
+    Ok(Some(format!("{}. {steps}", users::DISK_FULL)))
+}
+
+/// The free and the total bytes of the primary's disk. A database without collections has no such statistics.
+async fn free_and_size(admin: &mut Connection) -> Option<(u64, u64)> {
+    let stats = admin.admin(json!({"dbStats": 1})).await.ok()?;
+    let bytes = |name| integer(&stats[name]).map(i64::cast_unsigned);
+    let size = bytes("fsTotalSize")?;
+    Some((size.saturating_sub(bytes("fsUsedSize")?), size))
+}
+
 impl Provider for MongoDb {
     const PATH: &'static str = "/databases";
     const DIRECTORY_FORMAT: DirectoryFormat = directory::FORMAT;
+
+    fn stream_format(&self) -> u32 {
+        1
+    }
 
     fn describe(&self) -> Description {
         Description::mongodb()
@@ -298,21 +332,25 @@ impl Provider for MongoDb {
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
         let (mut admin, database) = self.open(resource).await?;
+        let (connections, open) = connections(&mut admin, &database).await?;
+        // At the limit, the server refuses the provider too, so the problem is reported before that.
+        let limit = connections.limit.filter(|limit| open >= limit / 10 * 9);
+        let shortage = limit.filter(|_| self.config.is_team_server).map(|limit| {
+            use appliance_api::limits::{mongodb_connections, server_is_full};
+            server_is_full(open, limit, mongodb_connections, &self.config.service)
+        });
         Ok(ResourceUsage {
             bytes: size(&mut admin, &database.name).await?,
-            problem: restriction(&mut admin, &database).await?,
+            problem: problem(&mut admin, &database).await?.or(shortage),
             version: server_version(&mut admin).await?,
-            connections: Some(connections(&mut admin, &database).await?),
+            connections: Some(connections),
             ..ResourceUsage::default()
         })
     }
 
     async fn usable_space(&self) -> Option<u64> {
-        // A database without collections has no disk statistics.
-        let stats = self.admin().await.ok()?.admin(json!({"dbStats": 1})).await.ok()?;
-        let bytes = |name| integer(&stats[name]).map(i64::cast_unsigned);
-        let size = bytes("fsTotalSize")?;
-        Some(disk::usable(size.saturating_sub(bytes("fsUsedSize")?), size))
+        let (free, size) = free_and_size(&mut self.admin().await.ok()?).await?;
+        Some(disk::usable(free, size))
     }
 
     async fn sessions(&self, resource: &Provisioned) -> Result<Vec<DatabaseSession>> {
@@ -390,9 +428,7 @@ impl Provider for MongoDb {
     }
 
     async fn dump(&self, resource: &Provisioned, output: &mut Output) -> Result<()> {
-        let (mut admin, database) = self.open(resource).await?;
-        let _running = self.transfers.read().await;
-        dump::write(self, &mut admin, &database.name, output).await
+        self.export(resource, CopyMode::Locked, output).await
     }
 
     async fn restore(
@@ -404,6 +440,26 @@ impl Provider for MongoDb {
         let (mut admin, database) = self.open(resource).await?;
         let _running = self.transfers.read().await;
         restore::run(self, &mut admin, &database, dump, progress).await
+    }
+
+    async fn export(
+        &self,
+        resource: &Provisioned,
+        mode: CopyMode,
+        output: &mut Output,
+    ) -> Result<()> {
+        let (mut admin, database) = self.open(resource).await?;
+        let _running = self.transfers.read().await;
+        dump::write(self, &mut admin, &database.name, mode, output).await
+    }
+
+    async fn import(
+        &self,
+        resource: &Provisioned,
+        mode: CopyMode,
+        input: &mut Input,
+    ) -> Result<Vec<String>> {
+        self.import_stream(resource, mode, input).await
     }
 
     async fn move_step(&self, resource: &Provisioned, step: &MoveStep) -> Result<Inventory> {

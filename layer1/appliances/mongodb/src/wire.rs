@@ -15,6 +15,8 @@ use tokio::net::TcpStream;
 
 use crate::extjson::{self, integer, items, text};
 
+/// The `appName` of the administrator's connections to the primary, which the server logs with their slow operations.
+pub(crate) const APPLICATION: &str = "flynn";
 const OP_MSG: i32 = 2013;
 const HEADER: usize = 16;
 /// The flags and the kind of the first section.
@@ -30,8 +32,10 @@ pub mod code {
     pub const USER_NOT_FOUND: i64 = 11;
     pub const UNAUTHORIZED: i64 = 13;
     pub const AUTHENTICATION_FAILED: i64 = 18;
+    pub const NAMESPACE_NOT_FOUND: i64 = 26;
     pub const INVALID_REPLICA_SET_CONFIG: i64 = 93;
     pub const NOT_YET_INITIALIZED: i64 = 94;
+    pub const DUPLICATE_KEY: i64 = 11000;
     pub const ROLE_EXISTS: i64 = 51002;
 }
 
@@ -106,11 +110,16 @@ impl Connection {
         let mut connection = Self::connect(seed).await?;
         // A frozen server accepts connections and never responds.
         connection.timeout = CONNECT_TIMEOUT;
-        let mut hello = connection.admin(json!({"hello": 1})).await?;
+        let mut greeting = json!({"hello": 1});
+        if login.user == crate::users::ADMIN {
+            let driver = json!({"name": APPLICATION, "version": "1"});
+            greeting["client"] = json!({"application": {"name": APPLICATION}, "driver": driver, "os": {"type": "Linux"}});
+        }
+        let mut hello = connection.admin(greeting.clone()).await?;
         if let Some(primary) = hello["primary"].as_str().filter(|_| hello["primary"] != hello["me"])
         {
             connection.stream = Self::connect(primary).await?.stream;
-            hello = connection.admin(json!({"hello": 1})).await?;
+            hello = connection.admin(greeting).await?;
         }
         if hello["isWritablePrimary"] != true {
             return Err(io::Error::other("the replica set has no primary").into());

@@ -2,6 +2,7 @@
 //!
 //! The table `flynn.resources` lists them. Their names are hexadecimal and need no escaping inside quotes.
 
+mod connections;
 mod console;
 mod dump;
 mod load;
@@ -13,6 +14,7 @@ mod rewrite;
 mod rotation;
 mod script;
 mod sessions;
+mod stream;
 mod swap;
 mod tables;
 mod warnings;
@@ -22,7 +24,7 @@ use std::time::Duration;
 
 use appliance_api::Timestamp;
 use appliance_provider::{
-    ApiError, Connections, Creation, Database, DatabaseLogin, DatabaseSession, Description,
+    ApiError, CopyMode, Creation, Database, DatabaseLogin, DatabaseSession, Description, Input,
     Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource,
     ResourceUsage, Result, Secret, SlowQuery, failure, space,
 };
@@ -36,9 +38,6 @@ const SLOW: Duration = Duration::from_secs(24 * 3600);
 /// The size of the database whose name is in the column `r.name`.
 const SIZE: &str = "(SELECT SUM(file_size) FROM information_schema.innodb_sys_tablespaces t \
                     WHERE BINARY t.name LIKE CONCAT(r.name, '/%'))";
-/// The number of connections of the user `r.owner`, and their limit.
-const CONNECTIONS: &str = "(SELECT COUNT(*) FROM information_schema.processlist WHERE BINARY user = r.owner), \
-                           (SELECT MAX(max_user_connections) FROM mysql.user WHERE BINARY User = r.owner)";
 
 /// The databases on one cluster of servers.
 #[derive(Clone, Debug)]
@@ -50,8 +49,10 @@ pub struct Databases {
     pub port: u16,
     /// The password of the platform's account.
     pub password: Secret,
-    /// How many connections each resource may have.
-    pub app_connections: u16,
+    /// The owner of the tasks that stop abandoned statements.
+    pub tasks: Tasks,
+    /// How many connections each new resource may have, unless that follows the server's memory.
+    pub app_connections: Option<u16>,
 }
 
 impl From<SqlError> for ApiError {
@@ -68,6 +69,9 @@ impl Databases {
         tasks: &Tasks,
     ) -> std::io::Result<Running> {
         tasks.spawn_until_stop("interrupted restores", self.clone().watch_restores());
+        if self.app_connections.is_none() {
+            tasks.spawn_until_stop("connection limits", self.clone().remove_fixed_limits());
+        }
         appliance_provider::start(self, config, tasks).await
     }
 
@@ -113,7 +117,8 @@ impl Databases {
         let register =
             format!("INSERT IGNORE INTO flynn.resources (name, owner) VALUES ('{name}', '{user}')");
         server.execute(register).await?;
-        create_database(&mut server, database, self.app_connections).await?;
+        let limit = self.owner_limit(&mut server).await?;
+        create_database(&mut server, database, limit).await?;
         create_user(&mut server, &self.dumper(name), 0).await?;
         reader::refresh(&mut server, database).await?;
         server
@@ -151,7 +156,7 @@ async fn create_database(
     create_user(server, database, connections).await
 }
 
-/// Gives a user all privileges on one database. A limit of 0 connections is none.
+/// Gives a user all privileges on one database. A limit of 0 connections is the server's default.
 async fn create_user(server: &mut Connection, database: &Database, connections: u16) -> Result<()> {
     let Database { user, password, name } = database;
     create_account(server, user, &password.0, connections).await?;
@@ -229,6 +234,10 @@ async fn is_restricted(server: &mut Connection, name: &str) -> Result<bool> {
 impl Provider for Databases {
     const PATH: &'static str = "/databases";
 
+    fn stream_format(&self) -> u32 {
+        1
+    }
+
     fn describe(&self) -> Description {
         Description::mysql()
     }
@@ -250,24 +259,21 @@ impl Provider for Databases {
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
         let mut server = self.connect().await?;
-        let columns = format!("r.name, {SIZE}, @@version, pending_swap IS NOT NULL, {CONNECTIONS}");
+        let columns = format!("r.name, {SIZE}, @@version, pending_swap IS NOT NULL");
         let row = find(&mut server, &resource.id, &columns).await?;
         let problem = if is_restricted(&mut server, row.at(0)).await? {
-            Some(
-                "the disk is nearly full, so data can only be read and deleted: free up space on the primary's host".to_owned(),
-            )
+            let missing = space::query_missing(&self.host, self.port).await;
+            let delete = "drop or truncate tables in `flynn mysql console`";
+            let steps = space::next_steps(missing, "mysql", delete);
+            Some(format!("the disk is nearly full, so data can only be read and deleted. {steps}"))
         } else {
             (row.at(3) == "1")
                 .then(|| format!("a restore is replacing the tables; {}", swap::WAY_OUT))
         };
-        let connections = Connections {
-            open: row.at(4).parse().unwrap_or(0),
-            limit: row.at(5).parse().ok().filter(|limit| *limit > 0),
-            is_limit_shared: false,
-        };
+        let (connections, shortage) = self.connections(&mut server, row.at(0)).await?;
         Ok(ResourceUsage {
             bytes: row.at(1).parse().unwrap_or(0),
-            problem: problem.or_else(|| connections.problem("mysql")),
+            problem: problem.or(shortage),
             version: row.at(2).split('-').next().unwrap_or_default().to_owned(),
             connections: Some(connections),
             ..ResourceUsage::default()
@@ -356,7 +362,25 @@ impl Provider for Databases {
     }
 
     async fn dump(&self, resource: &Provisioned, output: &mut Output) -> Result<()> {
-        self.write_dump(&resource.id, output).await
+        self.write_dump(&resource.id, CopyMode::Locked, output).await
+    }
+
+    async fn export(
+        &self,
+        resource: &Provisioned,
+        mode: CopyMode,
+        output: &mut Output,
+    ) -> Result<()> {
+        self.export_stream(&resource.id, mode, output).await
+    }
+
+    async fn import(
+        &self,
+        resource: &Provisioned,
+        _mode: CopyMode,
+        input: &mut Input,
+    ) -> Result<Vec<String>> {
+        self.import_stream(resource, input).await
     }
 
     async fn move_step(&self, resource: &Provisioned, step: &MoveStep) -> Result<Inventory> {

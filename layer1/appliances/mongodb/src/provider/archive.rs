@@ -12,7 +12,7 @@ use appliance_provider::{ApiError, Result, failure};
 use aws_lc_rs::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tokio::fs::File;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 use crate::extjson::{self, integer, text};
 
@@ -100,21 +100,38 @@ impl Collection {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Checksum(u64);
 
-static CRC_TABLE: [u64; 256] = {
-    let (mut table, mut step) = ([0; 256], 0);
-    while step < 256 * 8 {
-        let crc = if step % 8 == 0 { step as u64 / 8 } else { table[step / 8] };
-        table[step / 8] = crc >> 1 ^ if crc & 1 == 1 { 0xc96c_5795_d787_0f42 } else { 0 };
-        step += 1;
+/// The table `n` has the effect of a byte that `n` more bytes follow, so that eight can be added at once.
+static CRC_TABLES: [[u64; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
+    let mut byte = 0;
+    while byte < 256 {
+        let mut crc = byte as u64;
+        let mut bit = 0;
+        while bit < 64 {
+            crc = crc >> 1 ^ if crc & 1 == 1 { 0xc96c_5795_d787_0f42 } else { 0 };
+            tables[bit / 8][byte] = crc;
+            bit += 1;
+        }
+        byte += 1;
     }
-    table
+    tables
 };
 
 impl Checksum {
     pub(super) fn update(&mut self, bytes: &[u8]) {
         let mut crc = !self.0;
-        for byte in bytes {
-            crc = CRC_TABLE[(crc as u8 ^ byte) as usize] ^ crc >> 8;
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            let mixed = (crc ^ u64::from_le_bytes(*word)).to_be_bytes();
+            crc = 0;
+            let mut position = 0;
+            while position < 8 {
+                crc ^= CRC_TABLES[position][mixed[position] as usize];
+                position += 1;
+            }
+        }
+        for byte in rest {
+            crc = CRC_TABLES[0][(crc as u8 ^ byte) as usize] ^ crc >> 8;
         }
         self.0 = !crc;
     }
@@ -160,9 +177,11 @@ pub(super) fn block(
 /// The position of a collection in [`Reader::collections`], and the checksum of its documents so far.
 type Unfinished = BTreeMap<(String, String), (usize, Checksum)>;
 
-#[derive(Debug)]
-pub(super) struct Reader {
-    input: BufReader<File>,
+/// A file, or the stream of a move.
+type Input<'a> = Box<dyn AsyncBufRead + Send + Unpin + 'a>;
+
+pub(super) struct Reader<'a> {
+    input: Input<'a>,
     pub server_version: String,
     /// Whether [`prelude`] wrote it.
     pub is_ours: bool,
@@ -184,12 +203,21 @@ fn unreadable(error: &io::Error) -> ApiError {
     }
 }
 
-impl Reader {
-    /// Reads the descriptions of the collections.
+impl<'a> Reader<'a> {
     pub(super) async fn open(path: &Path) -> Result<Self> {
         let file = File::open(path).await.map_err(|error| unreadable(&error))?;
-        let (mut input, mut magic) = (BufReader::with_capacity(1 << 20, file), [0; 4]);
-        if input.read_exact(&mut magic).await.is_err() || magic != MAGIC {
+        Self::new(Box::new(BufReader::with_capacity(1 << 20, file))).await
+    }
+
+    /// Reads the descriptions of the collections.
+    pub(super) async fn new(mut input: Input<'a>) -> Result<Self> {
+        let mut magic = [0; 4];
+        if let Err(error) = input.read_exact(&mut magic).await
+            && error.kind() != io::ErrorKind::UnexpectedEof
+        {
+            return Err(unreadable(&error));
+        }
+        if magic != MAGIC {
             return Err(ApiError::validation_plain(
                 "the file is not a MongoDB archive: restore the directory that mongodump writes, or the file of `mongodump --archive`",
             ));
@@ -267,7 +295,7 @@ impl Reader {
 }
 
 /// `None` for a terminator.
-async fn read_document(input: &mut BufReader<File>) -> Result<Option<Vec<u8>>> {
+async fn read_document(input: &mut Input<'_>) -> Result<Option<Vec<u8>>> {
     let mut length = [0; 4];
     input.read_exact(&mut length).await.map_err(|error| unreadable(&error))?;
     if length == TERMINATOR {
@@ -313,6 +341,9 @@ mod tests {
         let mut checksum = Checksum::default();
         [&b"1234"[..], b"56789"].iter().for_each(|part| checksum.update(part));
         assert_eq!(checksum.0, 0x995d_c9bb_df19_39fa);
+        let mut at_once = Checksum::default();
+        at_once.update(b"123456789");
+        assert_eq!(at_once.0, checksum.0);
     }
 
     #[tokio::test]

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use appliance_provider::{Output, Result};
+use appliance_provider::{CopyMode, Output, Result};
 use serde_json::{Value, json};
 
 use super::archive::{self, Checksum, Collection, Kind};
 use super::restore::{self, STAGED};
 use super::{MongoDb, RECORDS, RECORDS_DATABASE, server_version};
 use crate::extjson::integer;
-use crate::wire::{self, Connection, Cursor};
+use crate::wire::{self, Connection, Cursor, code};
 
 /// How long the server keeps old versions of documents by default.
 const HISTORY: Duration = Duration::from_secs(300);
@@ -18,11 +18,14 @@ const HISTORY_PARAMETER: &str = "minSnapshotHistoryWindowInSeconds";
 const EXTEND_EVERY: Duration = Duration::from_secs(60);
 /// A batch is at most 16 MB, but the disk may be busy.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// The errors of a cursor whose collection was dropped, renamed or overwritten, or is newer than the snapshot.
+const COLLECTION_CHANGED: [i64; 4] = [code::NAMESPACE_NOT_FOUND, 136, 175, 246];
 
 pub(super) async fn write(
     provider: &MongoDb,
     admin: &mut Connection,
     database: &str,
+    mode: CopyMode,
     output: &mut Output,
 ) -> Result<()> {
     admin.timeout = BATCH_TIMEOUT;
@@ -41,7 +44,7 @@ pub(super) async fn write(
             json!({"find": storage, "readConcern": {"level": "snapshot", "atClusterTime": time}});
         let mut cursor = Cursor::new(database, find);
         while collection.kind() != Kind::View
-            && let Some(documents) = admin.next_batch(&mut cursor).await?
+            && let Some(documents) = next_batch(admin, &mut cursor, mode).await?
         {
             checksum.update(&documents);
             output
@@ -61,6 +64,22 @@ pub(super) async fn write(
     Ok(())
 }
 
+/// A rehearsal needs only the documents that are still there.
+async fn next_batch(
+    admin: &mut Connection,
+    cursor: &mut Cursor,
+    mode: CopyMode,
+) -> Result<Option<Vec<u8>>> {
+    match admin.next_batch(cursor).await {
+        Err(wire::Error::Command { code, .. })
+            if mode == CopyMode::Rehearsal && COLLECTION_CHANGED.contains(&code) =>
+        {
+            Ok(None)
+        }
+        batch => Ok(batch?),
+    }
+}
+
 /// The time of the last write that a majority has.
 async fn snapshot_time(admin: &mut Connection) -> Result<Value> {
     let find = json!({"find": RECORDS, "limit": 1, "singleBatch": true, "readConcern": {"level": "snapshot"}});
@@ -71,10 +90,18 @@ pub(super) async fn describe(admin: &mut Connection, database: &str) -> Result<V
     let mut collections = restore::list(admin, database).await?;
     collections
         .retain(|collection| !collection.is_internal() && !collection.name.starts_with(STAGED));
-    for collection in collections.iter_mut().filter(|collection| collection.kind() != Kind::View) {
-        collection.indexes = admin.query(database, json!({"listIndexes": collection.name})).await?;
+    let mut described = Vec::new();
+    for mut collection in collections {
+        if collection.kind() != Kind::View {
+            match admin.query(database, json!({"listIndexes": collection.name})).await {
+                // The app has dropped it since it was listed.
+                Err(error) if error.code() == Some(code::NAMESPACE_NOT_FOUND) => continue,
+                indexes => collection.indexes = indexes?,
+            }
+        }
+        described.push(collection);
     }
-    Ok(collections)
+    Ok(described)
 }
 
 /// Keeps the history for `extra` longer than by default, or with zero returns to the default.

@@ -1,16 +1,17 @@
-//! Loads an archive into staged collections, beside the data that a restore replaces.
+//! Loads an archive into staged collections, beside the data that a restore replaces, or into the empty target of a move.
 //!
 //! A view, validator or index that the server refuses is a warning, so that it does not cost the documents.
 
-use appliance_provider::{ApiError, Database, Progress, Result};
+use appliance_provider::{ApiError, CopyMode, Database, Progress, Result};
 use serde_json::{Value, json};
+use tokio::sync::{mpsc, watch};
 
-use super::archive::{Collection, Kind};
+use super::archive::{Collection, FUNCTIONS, Kind};
 use super::restore::STAGED;
-use super::restriction;
 use super::source::Source;
+use super::{LONG_COMMAND, MongoDb, restriction};
 use crate::extjson::{integer, text};
-use crate::wire::{self, Connection, code};
+use crate::wire::{self, Connection, Login, code};
 
 /// A batch is sent once it has this size. That keeps it below the server's limit of 100,000 documents.
 const BATCH_BYTES: usize = 1 << 20;
@@ -25,64 +26,138 @@ const TRANSIENT_CODES: [i64; 21] = [
 ];
 
 pub(super) struct Loader<'a> {
-    pub admin: &'a mut Connection,
-    pub owner: Connection,
-    pub database: &'a Database,
-    pub warnings: &'a mut Vec<String>,
+    admin: Connection,
+    /// The archive's options and pipelines get no more privileges than the app has.
+    owner: Connection,
+    database: &'a Database,
+    /// What precedes the names of the collections.
+    prefix: &'static str,
+    mode: CopyMode,
+    pub warnings: Vec<String>,
 }
 
-impl Loader<'_> {
-    /// `selected` has the collections at their positions in the archive. Returns those that were staged.
+/// Encoded documents of one collection.
+#[derive(Default)]
+struct Batch {
+    position: usize,
+    documents: Vec<u8>,
+    count: i64,
+}
+
+/// Sends the documents of the selected collections, until the receiver is dropped.
+async fn read_batches(
+    archive: &mut Source<'_>,
+    selected: &[Option<Collection>],
+    batches: mpsc::Sender<Batch>,
+) -> Result<()> {
+    let mut batch = Batch::default();
+    loop {
+        let next = archive.next().await?;
+        let continues = next.as_ref().is_some_and(|(position, _)| *position == batch.position);
+        let is_due = batch.count > 0 && (!continues || batch.documents.len() >= BATCH_BYTES);
+        if is_due && batches.send(std::mem::take(&mut batch)).await.is_err() {
+            return Ok(());
+        }
+        let Some((position, document)) = next else { return Ok(()) };
+        batch.position = position;
+        if selected[position].is_some() {
+            batch.documents.extend_from_slice(&document);
+            batch.count += 1;
+        }
+    }
+}
+
+impl<'a> Loader<'a> {
+    pub(super) async fn connect(
+        provider: &MongoDb,
+        database: &'a Database,
+        prefix: &'static str,
+        mode: CopyMode,
+    ) -> Result<Self> {
+        let login = Login {
+            database: database.name.clone(),
+            user: database.user.clone(),
+            password: database.password.clone(),
+        };
+        let mut owner = provider.connect(&login).await?;
+        let mut admin = provider.admin().await?;
+        owner.timeout = LONG_COMMAND;
+        admin.timeout = LONG_COMMAND;
+        Ok(Self { admin, owner, database, prefix, mode, warnings: Vec::new() })
+    }
+
+    /// `selected` has the collections at their positions in the archive. Returns those that were loaded.
     pub(super) async fn load(
-        mut self,
-        archive: &mut Source,
+        &mut self,
+        archive: &mut Source<'_>,
         mut selected: Vec<Option<Collection>>,
         progress: &Progress,
     ) -> Result<Vec<Collection>> {
-        for slot in &mut selected {
+        self.create_all(&mut selected).await?;
+        self.insert_all(archive, &selected, progress, &watch::Sender::default()).await?;
+        let loaded: Vec<_> = selected.into_iter().flatten().collect();
+        for collection in &loaded {
+            progress.set(format!("indexing {}", collection.name));
+            self.index(collection).await?;
+        }
+        Ok(loaded)
+    }
+
+    /// Removes the views that cannot be created from `selected`.
+    pub(super) async fn create_all(&mut self, selected: &mut [Option<Collection>]) -> Result<()> {
+        for slot in selected {
             if let Some(collection) = slot
                 && !self.create(collection).await?
             {
                 *slot = None;
             }
         }
-        let (mut batch, mut current, mut counts) = (Vec::new(), 0, vec![0; selected.len()]);
-        loop {
-            let next = archive.next().await?;
-            let continues = next.as_ref().is_some_and(|(position, _)| *position == current);
-            if let Some(Some(collection)) = selected.get(current)
-                && !batch.is_empty()
-                && (!continues || batch.len() >= BATCH_BYTES)
+        Ok(())
+    }
+
+    /// Reads each batch while the server stores the previous one. `current` gets the position of its collection.
+    pub(super) async fn insert_all(
+        &mut self,
+        archive: &mut Source<'_>,
+        selected: &[Option<Collection>],
+        progress: &Progress,
+        current: &watch::Sender<usize>,
+    ) -> Result<()> {
+        let (batches, queue) = mpsc::channel::<Batch>(1);
+        let mut counts = vec![0; selected.len()];
+        let insert = async {
+            // After an error, dropping the queue stops the reader.
+            let mut queue = queue;
+            while let Some(Batch { position, documents, count }) = queue.recv().await {
+                let Some(collection) = &selected[position] else { continue };
+                current.send_replace(position);
+                let loaded = counts[position];
+                progress.set(format!("loading {} ({loaded} documents so far)", collection.name));
+                self.insert(collection, &documents).await?;
+                counts[position] += count;
+            }
+            Ok(())
+        };
+        // A damaged archive must not leave an insert running, which would create its collection again after the cleanup.
+        let (inserted, read): (Result<()>, _) =
+            tokio::join!(insert, read_batches(archive, selected, batches));
+        inserted.and(read)?;
+        for (collection, count) in selected.iter().zip(counts) {
+            // Concurrent inserts can exceed the limit of a capped collection for a moment.
+            if let Some(collection) = collection
+                && collection.options["capped"] == true
+                && self.mode == CopyMode::Locked
             {
-                let count = counts[current];
-                progress.set(format!("loading {} ({count} documents so far)", collection.name));
-                self.insert(collection, &batch).await?;
-                batch.clear();
+                self.check_count(collection, count).await?;
             }
-            let Some((position, document)) = next else { break };
-            if selected[position].is_some() {
-                batch.extend_from_slice(&document);
-                counts[position] += 1;
-            }
-            current = position;
         }
-        let mut staged = Vec::new();
-        for (collection, count) in selected.into_iter().zip(counts) {
-            let Some(collection) = collection else { continue };
-            if collection.options["capped"] == true {
-                self.check_count(&collection, count).await?;
-            }
-            progress.set(format!("indexing {}", collection.name));
-            self.index(&collection).await?;
-            staged.push(collection);
-        }
-        Ok(staged)
+        Ok(())
     }
 
     /// Returns false for a view that is left out.
     async fn create(&mut self, collection: &Collection) -> Result<bool> {
         let name = &collection.name;
-        let mut create = create_command(&collection.prefixed(STAGED), &collection.options);
+        let mut create = create_command(&collection.prefixed(self.prefix), &collection.options);
         let Some(cause) = self.attempt(collection, create.clone(), &[]).await? else {
             return Ok(true);
         };
@@ -97,14 +172,16 @@ impl Loader<'_> {
     }
 
     async fn insert(&mut self, collection: &Collection, documents: &[u8]) -> Result<()> {
+        // The owner may not bypass the validation of a system collection.
         let insert = json!({
-            "insert": collection.storage(STAGED), "bypassDocumentValidation": true, "bypassEmptyTsReplacement": true,
+            "insert": collection.storage(self.prefix), "bypassDocumentValidation": collection.name != FUNCTIONS,
+            "bypassEmptyTsReplacement": true,
         });
         self.require(collection, insert, documents).await
     }
 
     async fn check_count(&mut self, collection: &Collection, dumped: i64) -> Result<()> {
-        let count = json!({"count": collection.prefixed(STAGED)});
+        let count = json!({"count": collection.prefixed(self.prefix)});
         let kept = integer(&self.admin.run(&self.database.name, count).await?["n"]).unwrap_or(0);
         if kept < dumped {
             self.warnings.push(format!(
@@ -116,8 +193,8 @@ impl Loader<'_> {
     }
 
     /// Builds all indexes in one scan, or else one at a time.
-    async fn index(&mut self, collection: &Collection) -> Result<()> {
-        let (name, indexes) = (collection.prefixed(STAGED), index_specifications(collection));
+    pub(super) async fn index(&mut self, collection: &Collection) -> Result<()> {
+        let (name, indexes) = (collection.prefixed(self.prefix), index_specifications(collection));
         // By default, an index build waits for every member, also for one that is down.
         let create = |indexes: &[Value]| json!({"createIndexes": name, "indexes": indexes, "commitQuorum": "majority"});
         if indexes.is_empty() || self.attempt(collection, create(&indexes), &[]).await?.is_none() {
@@ -157,12 +234,19 @@ impl Loader<'_> {
     ) -> Result<Option<String>> {
         // Only an administrator may write the buckets of a time series.
         let is_buckets = collection.kind() == Kind::TimeSeries && !documents.is_empty();
-        let connection = if is_buckets { &mut *self.admin } else { &mut self.owner };
+        let connection = if is_buckets { &mut self.admin } else { &mut self.owner };
         let Err(error) = connection.exchange(&self.database.name, command, documents).await else {
             return Ok(None);
         };
+        // A dump lists the indexes after its snapshot, so a unique one may be newer than the documents.
+        if self.mode == CopyMode::Rehearsal
+            && documents.is_empty()
+            && error.code() == Some(code::DUPLICATE_KEY)
+        {
+            return Ok(None);
+        }
         if error.code() == Some(code::UNAUTHORIZED)
-            && let Some(reason) = restriction(self.admin, self.database).await?
+            && let Some(reason) = restriction(&mut self.admin, self.database).await?
         {
             return Err(ApiError::conflict(format!("cannot restore: the database is {reason}")));
         }

@@ -3,15 +3,19 @@
 use std::collections::BTreeMap;
 
 use appliance_api::provider::{Inventory, MoveStep};
-use appliance_provider::{Checksum, Database, Provisioned, Result};
+use appliance_provider::{ApiError, Checksum, Database, Provisioned, Result};
+use futures_util::future::try_join_all;
 use serde_json::json;
+use tokio::sync::Mutex;
 
 use super::archive::Kind;
-use super::rotation::end_operations;
 use super::{LONG_COMMAND, MongoDb, dump, reader, restore, size};
 use crate::extjson::integer;
 use crate::users;
 use crate::wire::{self, Connection, Cursor};
+
+/// How many collections are read at once. Each needs memory for a batch of up to 16 MB.
+const CHECKSUM_CONNECTIONS: usize = 2;
 
 impl MongoDb {
     pub(super) async fn run_move_step(
@@ -29,15 +33,16 @@ impl MongoDb {
         let Database { user, name, .. } = &database;
         match step {
             MoveStep::Inspect => inventory.bytes = size(&mut admin, name).await?.unsigned_abs(),
-            MoveStep::Checksum => inventory.contents = contents(&mut admin, name).await?,
+            MoveStep::Checksum => inventory.contents = self.contents(&mut admin, name).await?,
             MoveStep::Lock => {
                 // Completing a restore gives the user its roles, so that comes first.
                 let _swapping = self.swapping.lock().await;
                 restore::settle(&mut admin, name).await?;
-                // Open connections lose their access at once, and get it back with the roles.
+                // The server cannot close connections. They lose their access at once, and get it back with the roles.
                 let lock = json!({"updateUser": user, "roles": [], "customData": {"restricted": users::MOVING}});
                 admin.run(name, lock).await?;
-                end_operations(&mut admin, &database).await?;
+                reader::lock(&mut admin, &database).await?;
+                self.end_all_operations(&mut admin, &database).await?;
             }
             MoveStep::Unlock => {
                 self.provision(&database).await?;
@@ -51,23 +56,34 @@ impl MongoDb {
         inventory.read_only_salt = salt.unwrap_or_default();
         Ok(inventory)
     }
-}
 
-async fn contents(admin: &mut Connection, database: &str) -> Result<BTreeMap<String, String>> {
-    admin.timeout = LONG_COMMAND;
-    let mut contents = BTreeMap::new();
-    for collection in dump::describe(admin, database).await? {
-        // Both servers keep deleting expired documents, each at its own times.
-        let expires = std::iter::once(&collection.options)
-            .chain(&collection.indexes)
-            .any(|options| options.get("expireAfterSeconds").is_some());
-        let mut state = String::new();
-        if collection.kind() != Kind::View && !expires {
-            state = checksum(admin, database, &collection.storage("")).await?.to_string();
-        }
-        contents.insert(format!("the collection {:?}", collection.name), state);
+    async fn contents(
+        &self,
+        admin: &mut Connection,
+        database: &str,
+    ) -> Result<BTreeMap<String, String>> {
+        let queue = Mutex::new(dump::describe(admin, database).await?);
+        let workers = (0..CHECKSUM_CONNECTIONS).map(|_| async {
+            let mut admin = self.admin().await?;
+            admin.timeout = LONG_COMMAND;
+            let mut states = Vec::new();
+            loop {
+                let Some(collection) = queue.lock().await.pop() else { break };
+                // Both servers keep deleting expired documents, each at its own times.
+                let expires = std::iter::once(&collection.options)
+                    .chain(&collection.indexes)
+                    .any(|options| options.get("expireAfterSeconds").is_some());
+                let mut state = String::new();
+                if collection.kind() != Kind::View && !expires {
+                    let storage = collection.storage("");
+                    state = checksum(&mut admin, database, &storage).await?.to_string();
+                }
+                states.push((format!("the collection {:?}", collection.name), state));
+            }
+            Ok::<_, ApiError>(states)
+        });
+        Ok(try_join_all(workers).await?.into_iter().flatten().collect())
     }
-    Ok(contents)
 }
 
 async fn checksum(

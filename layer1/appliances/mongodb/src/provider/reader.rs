@@ -72,6 +72,12 @@ pub(super) async fn add(
     Ok(reader)
 }
 
+/// Takes its role until the next [`add`]. Open connections lose their access too, and get it back then.
+pub(super) async fn lock(admin: &mut Connection, database: &Database) -> Result<()> {
+    let command = json!({"updateUser": format!("{}{READER}", database.user), "roles": []});
+    Ok(ignore(code::USER_NOT_FOUND, admin.run(&database.name, command).await)?)
+}
+
 /// Open connections lose their access too.
 pub(super) async fn remove(admin: &mut Connection, database: &str, owner: &str) -> Result<()> {
     let command = json!({"dropUser": format!("{owner}{READER}")});

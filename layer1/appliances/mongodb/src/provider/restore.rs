@@ -10,16 +10,16 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
 
-use appliance_provider::{ApiError, Database, Progress, Result, Secret, empty_dump};
+use appliance_provider::{ApiError, CopyMode, Database, Progress, Result, Secret, empty_dump};
 use serde_json::{Value, json};
 
 use super::archive::{Collection, FUNCTIONS, Kind};
 use super::load::{Loader, create_command, is_transient};
 use super::source::Source;
-use super::{LONG_COMMAND, MongoDb, RETRY_DELAY, records, server_version, update_record};
+use super::{MongoDb, RETRY_DELAY, records, server_version, update_record};
 use crate::extjson::{self, items, text};
 use crate::users::{self, LOCKED_OUT};
-use crate::wire::{self, Connection, Cursor, Login};
+use crate::wire::{self, Connection, Cursor};
 
 /// The prefix of the collections that a restore is loading.
 pub(super) const STAGED: &str = "flynn_restore_";
@@ -54,17 +54,11 @@ pub(super) async fn run(
     let token = Secret::random().0;
     update_record(admin, json!({"_id": name}), json!({"loading": token})).await?;
 
-    // The archive's options and pipelines get no more privileges than the app has.
-    let login = Login {
-        database: name.to_owned(),
-        user: database.user.clone(),
-        password: database.password.clone(),
-    };
     let loaded = async {
-        let mut owner = provider.connect(&login).await?;
-        (owner.timeout, admin.timeout) = (LONG_COMMAND, LONG_COMMAND);
-        let loader = Loader { admin, owner, database, warnings: &mut warnings };
-        progress.abortable(loader.load(&mut archive, selected, progress)).await
+        let mut loader = Loader::connect(provider, database, STAGED, CopyMode::Locked).await?;
+        let loaded = progress.abortable(loader.load(&mut archive, selected, progress)).await;
+        warnings.extend(loader.warnings);
+        loaded
     };
     let loaded =
         loaded.await.map_err(|error| ApiError { message: error.message + &origin, ..error });
@@ -98,11 +92,15 @@ pub(super) async fn run(
             )));
         }
     }
+    Ok(limit_warnings(warnings))
+}
+
+pub(super) fn limit_warnings(mut warnings: Vec<String>) -> Vec<String> {
     if warnings.len() > MAX_WARNINGS {
         let more = warnings.drain(MAX_WARNINGS..).count();
         warnings.push(format!("{more} further warnings are not listed"));
     }
-    Ok(warnings)
+    warnings
 }
 
 /// Lets in the apps that an interrupted restore has locked out, after completing or undoing it. Never returns.
@@ -158,7 +156,7 @@ fn newer_origin(archive: &str, server: &str) -> String {
 }
 
 /// The collections to load, at their positions in the archive, and warnings about the others.
-fn select(archive: &Source) -> Result<(Vec<Option<Collection>>, Vec<String>)> {
+pub(super) fn select(archive: &Source<'_>) -> Result<(Vec<Option<Collection>>, Vec<String>)> {
     let (mut selected, mut databases) = (Vec::new(), BTreeSet::new());
     let mut warnings = archive.warnings.clone();
     for (database, collection) in &archive.collections {

@@ -4,11 +4,13 @@
 use std::time::Duration;
 
 use appliance_provider::{Database, Provisioned, Result, Secret};
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{MongoDb, reader};
 use crate::extjson::{items, text};
-use crate::wire::{self, Connection};
+use crate::users::READER;
+use crate::wire::{self, Connection, code, ignore};
 
 const SECONDARY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -39,34 +41,52 @@ impl MongoDb {
             reader::remove(&mut admin, name, user).await?;
             reader::add(&mut admin, &database, salt).await?;
         }
-        end_operations(&mut admin, &database).await?;
-        let hello = admin.admin(json!({"hello": 1})).await?;
-        let members = items(&hello["hosts"]).iter().chain(items(&hello["passives"]));
-        for member in members.filter(|member| **member != hello["me"]).map(text) {
-            let ended = async {
-                let mut secondary = Connection::open(member, &self.admin_login()).await?;
-                end_operations(&mut secondary, &database).await
-            };
-            // A secondary that is down must not prevent a rotation. Its queries return at most one more batch.
-            let ended = tokio::time::timeout(SECONDARY_TIMEOUT, ended).await;
-            if let Err(error) = ended.unwrap_or(Err(wire::Error::Timeout(SECONDARY_TIMEOUT))) {
-                tracing::warn!(member, %error, "cannot end a user's operations on a secondary");
-            }
-        }
+        self.end_all_operations(&mut admin, &database).await?;
         Ok(self.resource(&database))
+    }
+
+    /// Like [`end_operations`], on every member that responds.
+    pub(super) async fn end_all_operations(
+        &self,
+        primary: &mut Connection,
+        database: &Database,
+    ) -> Result<()> {
+        end_operations(primary, database).await?;
+        let hello = primary.admin(json!({"hello": 1})).await?;
+        let members = items(&hello["hosts"]).iter().chain(items(&hello["passives"]));
+        let mut secondaries = Vec::new();
+        for member in members.filter(|member| **member != hello["me"]) {
+            secondaries.push(self.end_operations_of_secondary(text(member), database));
+        }
+        join_all(secondaries).await;
+        Ok(())
+    }
+
+    /// A secondary that is down must not prevent a rotation or a move. Its queries return at most one more batch.
+    async fn end_operations_of_secondary(&self, member: &str, database: &Database) {
+        let ended = async {
+            let mut secondary = Connection::open(member, &self.admin_login()).await?;
+            end_operations(&mut secondary, database).await
+        };
+        let ended = tokio::time::timeout(SECONDARY_TIMEOUT, ended).await;
+        if let Err(error) = ended.unwrap_or(Err(wire::Error::Timeout(SECONDARY_TIMEOUT))) {
+            tracing::warn!(member, %error, "cannot end a user's operations on a secondary");
+        }
     }
 }
 
-/// Ends the user's transactions, cursors and running operations on one member.
+/// Ends the transactions, cursors and running operations of the user and its read-only login on one member.
 pub(super) async fn end_operations(
     member: &mut Connection,
     database: &Database,
 ) -> Result<(), wire::Error> {
-    let user = json!({"user": database.user, "db": database.name});
-    member.admin(json!({"killAllSessions": [user]})).await?;
-    let running = member.admin(json!({"currentOp": 1, "effectiveUsers": user})).await?;
-    for operation in items(&running["inprog"]) {
-        member.admin(json!({"killOp": 1, "op": operation["opid"]})).await?;
+    for user in [database.user.clone(), format!("{}{READER}", database.user)] {
+        let user = json!({"user": user, "db": database.name});
+        ignore(code::USER_NOT_FOUND, member.admin(json!({"killAllSessions": [user]})).await)?;
+        let running = member.admin(json!({"currentOp": 1, "effectiveUsers": user})).await?;
+        for operation in items(&running["inprog"]) {
+            member.admin(json!({"killOp": 1, "op": operation["opid"]})).await?;
+        }
     }
     Ok(())
 }

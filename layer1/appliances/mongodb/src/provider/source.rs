@@ -7,7 +7,7 @@ use appliance_provider::{Result, failure};
 use super::archive::{Collection, Reader};
 use super::directory::Directory;
 
-pub(super) struct Source {
+pub(super) struct Source<'a> {
     /// Empty if the dump does not state it.
     pub server_version: String,
     /// Whether this provider wrote it.
@@ -15,25 +15,28 @@ pub(super) struct Source {
     /// Each collection with its database.
     pub collections: Vec<(String, Collection)>,
     pub warnings: Vec<String>,
-    documents: Documents,
+    documents: Documents<'a>,
 }
 
-enum Documents {
-    Archive(Box<Reader>),
+enum Documents<'a> {
+    Archive(Box<Reader<'a>>),
     Directory(Directory),
 }
 
-impl Source {
+impl<'a> Source<'a> {
+    pub(super) fn from_archive(archive: Reader<'a>) -> Self {
+        Self {
+            server_version: archive.server_version.clone(),
+            is_ours: archive.is_ours,
+            collections: archive.collections.clone(),
+            warnings: Vec::new(),
+            documents: Documents::Archive(Box::new(archive)),
+        }
+    }
+
     pub(super) async fn open(path: &Path) -> Result<Self> {
         if !path.is_dir() {
-            let archive = Reader::open(path).await?;
-            return Ok(Self {
-                server_version: archive.server_version.clone(),
-                is_ours: archive.is_ours,
-                collections: archive.collections.clone(),
-                warnings: Vec::new(),
-                documents: Documents::Archive(Box::new(archive)),
-            });
+            return Ok(Self::from_archive(Reader::open(path).await?));
         }
         let path = path.to_owned();
         let opened = tokio::task::spawn_blocking(move || Directory::open(&path)).await;

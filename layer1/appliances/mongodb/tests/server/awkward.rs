@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::Path;
 
-use appliance_api::provider::{MoveStep, Provisioned, RecreateRequest};
+use appliance_api::provider::{CopyMode, MoveStep, Provisioned, RecreateRequest};
 use appliance_mongodb::wire::Connection;
 use kit_http::encode_component;
 use serde_json::json;
@@ -53,8 +53,9 @@ pub(crate) async fn awkward_data_survives(provider: &Provider, directory: &Path)
     assert!(!can_write().await);
     let original = step(&shop, MoveStep::Checksum).await;
     assert!(!original.differences(&step(&copy, MoveStep::Checksum).await).is_empty());
-    let copied = provider.client.copy(&copy, &shop).await.unwrap().finish(|_| {}).await;
-    assert_eq!(copied.unwrap(), [""; 0]);
+    let data = provider.client.export(&shop, CopyMode::Locked).await.unwrap().into_data();
+    let import = provider.client.import(&copy, CopyMode::Locked, |it| it.body_stream(data)).await;
+    assert_eq!(import.unwrap().finish(|_| {}).await.unwrap(), [""; 0]);
     assert_eq!(original.differences(&step(&copy, MoveStep::Checksum).await), [""; 0]);
     step(&shop, MoveStep::Unlock).await;
     assert!(can_write().await, "an open connection has not got its access back");

@@ -4,6 +4,7 @@
 mod awkward;
 mod dumps;
 mod membership;
+mod moves;
 mod packages;
 mod provider;
 mod reader;

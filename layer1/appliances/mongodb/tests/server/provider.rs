@@ -10,7 +10,7 @@ use kit_http::encode_component;
 use serde_json::json;
 
 use crate::support::{App, Cluster, Member, Provider, TIMEOUT, can_run, login, report, until};
-use crate::{awkward, dumps};
+use crate::{awkward, dumps, moves};
 
 /// One test, because a server takes seconds to start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -25,11 +25,13 @@ async fn a_provider_with_one_server() {
     let provider = cluster.add_provider(&member).await;
     awkward::awkward_data_survives(&provider, &cluster.directory("awkward")).await;
     dumps::one_bad_object_is_a_warning(&provider).await;
+    moves::streams_are_checked_and_can_be_abandoned(&provider).await;
+    moves::a_rehearsal_lets_the_app_change_everything(&provider).await;
     apps_are_isolated(&provider).await;
     credentials_and_removal(&provider).await;
     let resources = (&provider.create().await, &provider.create().await);
     let connections = conformance::check(&provider, &provider.client, resources).await;
-    assert!(connections.limit > Some(500) && connections.is_limit_shared, "{connections:?}");
+    assert!(connections.limit == Some(500) && connections.is_limit_shared, "{connections:?}");
     the_console_runs_scripts(&provider, &cluster.directory("console")).await;
     dumps::archives_are_compatible_with_the_tools(&provider, &cluster.directory("archives")).await;
     dumps::bad_archives_change_nothing(&provider).await;
@@ -37,6 +39,7 @@ async fn a_provider_with_one_server() {
     dumps::a_dump_is_one_point_in_time(&provider).await;
     dumps::interrupted_restores_are_settled(&cluster, &member, &provider).await;
     a_full_disk_stops_only_the_app_that_grows(&provider, &disk).await;
+    the_oplog_grows_with_the_volume(&provider, &disk).await;
     a_killed_server_restarts(&provider, &member).await;
     cluster.tasks.shutdown(TIMEOUT).await;
     assert!(Command::new("umount").arg(&disk).status().unwrap().success());
@@ -207,7 +210,7 @@ async fn a_full_disk_stops_only_the_app_that_grows(provider: &Provider, disk: &P
             .unwrap()
             .problem
             .unwrap()
-            .contains("disk is nearly full")
+            .contains("disk is nearly full. Writes resume when another")
     );
     other.insert("items", json!({"_id": 2})).await.unwrap();
     assert_eq!(other.documents("items").await.len(), 2);
@@ -215,6 +218,19 @@ async fn a_full_disk_stops_only_the_app_that_grows(provider: &Provider, disk: &P
 
     mount(disk, "remount,size=4g");
     until("the app is writable", async || app.insert("items", json!({})).await).await;
+}
+
+async fn the_oplog_grows_with_the_volume(provider: &Provider, disk: &Path) {
+    let mut admin = provider.admin().await;
+    for (volume, mib) in [("4g", 512), ("8g", 990)] {
+        mount(disk, &format!("remount,size={volume}"));
+        until("the oplog has its size", async || {
+            let stats = admin.run("local", json!({"collStats": "oplog.rs"})).await.unwrap();
+            let size = appliance_mongodb::extjson::integer(&stats["maxSize"]);
+            if size == Some(mib << 20) { Ok(()) } else { Err(size) }
+        })
+        .await;
+    }
 }
 
 async fn a_killed_server_restarts(provider: &Provider, member: &Member) {
@@ -242,7 +258,11 @@ async fn slow_queries_are_grouped_and_private() {
     let query = r#"items {"find":"?","filter":{"$where":"?"}"#;
     let found = slow.iter().find(|it| it.query.starts_with(query));
     assert!(found.is_some_and(|it| it.calls == 2 && it.total_ms > it.max_ms), "{slow:?}");
+    // With this threshold, the server logs every operation of the dump.
+    provider.connect(&other).await.unwrap().insert("items", json!({"_id": 1})).await.unwrap();
+    provider.admin().await.admin(json!({"profile": 0, "slowms": -1})).await.unwrap();
+    dumps::dump(&provider, &other).await;
     let slow = provider.client.slow_queries(&other).await.unwrap();
-    assert!(!slow.iter().any(|it| it.query.contains("items")), "{slow:?}");
+    assert!(!slow.iter().any(|it| it.query.contains(r#"items {"find"#)), "{slow:?}");
     cluster.tasks.shutdown(TIMEOUT).await;
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::support::{Cluster, Provider, TIMEOUT, can_run};
 
 /// The resource with the credentials of its read-only login.
-async fn reader(
+pub(crate) async fn reader(
     provider: &Provider,
     resource: &Provisioned,
     request: LoginRequest,

@@ -1,12 +1,13 @@
-//! A rotation removes all access that the old password gave.
+//! A rotation removes all access that the old password gave, and a move all access to the old copy.
 
 use appliance_mongodb::wire::{Connection, code};
 use serde_json::json;
 
+use crate::moves;
 use crate::support::{Cluster, TIMEOUT, can_run, login, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rotation_logs_out_connections_on_all_members() {
+async fn a_rotation_and_a_move_affect_connections_on_all_members() {
     if !can_run() {
         return;
     }
@@ -58,5 +59,6 @@ async fn a_rotation_logs_out_connections_on_all_members() {
     admin.run(&old.database, json!({"dropUser": old.user})).await.unwrap();
     let rotated = provider.client.rotate(&rotated).await.unwrap();
     assert_eq!(provider.connect(&rotated).await.unwrap().documents("items").await.len(), 1);
+    moves::a_lock_applies_to_all_members_and_can_be_undone(&provider, &secondary).await;
     cluster.tasks.shutdown(TIMEOUT).await;
 }

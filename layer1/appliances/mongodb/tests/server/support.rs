@@ -109,6 +109,7 @@ impl Cluster {
             .unwrap();
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports()));
         let config = member::Config {
+            max_connections: 500,
             service: SERVICE.to_owned(),
             address,
             named: false,
@@ -128,6 +129,7 @@ impl Cluster {
     /// Starts a provider, and waits until it is ready.
     pub(crate) async fn add_provider(&self, seed: &Member) -> Provider {
         let servers = provider::Config {
+            is_team_server: true,
             service: SERVICE.to_owned(),
             host: seed.address.ip().to_string(),
             port: seed.address.port(),
@@ -183,6 +185,11 @@ pub(crate) fn login(resource: &Provisioned) -> Login {
     }
 }
 
+pub(crate) fn admin_login() -> Login {
+    let password = Secret(PASSWORD.to_owned());
+    Login { database: "admin".to_owned(), user: "flynn".to_owned(), password }
+}
+
 impl Provider {
     pub(crate) async fn create(&self) -> Provisioned {
         self.http.post_json("/databases", &json!({})).await.unwrap()
@@ -193,9 +200,7 @@ impl Provider {
     }
 
     pub(crate) async fn admin(&self) -> Connection {
-        let (database, user) = ("admin".to_owned(), "flynn".to_owned());
-        let login = Login { database, user, password: Secret(PASSWORD.to_owned()) };
-        Connection::open_primary(&self.seed, &login).await.unwrap()
+        Connection::open_primary(&self.seed, &admin_login()).await.unwrap()
     }
 }
 

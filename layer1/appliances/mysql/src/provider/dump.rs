@@ -8,7 +8,7 @@ mod generated;
 mod objects;
 mod tables;
 
-use appliance_provider::{ApiError, Database, Output, Result, Secret};
+use appliance_provider::{ApiError, CopyMode, Database, Output, Result, Secret};
 
 use super::swap::WAY_OUT;
 use super::warnings::Warnings;
@@ -32,6 +32,7 @@ const DUMP_SETTINGS: &str = "SET sql_mode = '', time_zone = '+00:00', net_write_
 struct Dump<'a> {
     session: Connection,
     database: &'a str,
+    mode: CopyMode,
     output: &'a mut Output,
     /// What has not been written to the output yet.
     buffer: Vec<u8>,
@@ -60,18 +61,37 @@ impl Databases {
     /// A session with privileges on this database only, which works while the app is locked out.
     pub(super) async fn reader(&self, name: &str) -> Result<Connection> {
         let dumper = self.dumper(name);
-        if let Ok(session) = self.log_in(&dumper).await {
-            return Ok(session);
+        let mut server = self.connect().await?;
+        let session = match self.log_in(&dumper).await {
+            Ok(session) => session,
+            // The platform's password, from which this one is derived, may have changed.
+            Err(_) => {
+                create_user(&mut server, &dumper, 0).await?;
+                self.log_in(&dumper).await?
+            }
+        };
+        // Its statements would otherwise count among the app's slow queries.
+        let user = quoted(&dumper.user);
+        server.execute("SET sql_log_bin = 0").await?;
+        let untrack = format!(
+            "UPDATE performance_schema.threads SET instrumented = 'NO' WHERE processlist_user = {user}"
+        );
+        if let Err(error) = server.execute(untrack).await {
+            tracing::warn!(%error, "cannot keep a session out of the statistics");
         }
-        // The platform's password, from which this one is derived, may have changed.
-        create_user(&mut self.connect().await?, &dumper, 0).await?;
-        self.log_in(&dumper).await
+        Ok(session)
     }
 
-    pub(super) async fn write_dump(&self, id: &str, output: &mut Output) -> Result<()> {
+    pub(super) async fn write_dump(
+        &self,
+        id: &str,
+        mode: CopyMode,
+        output: &mut Output,
+    ) -> Result<()> {
         let (_, name) = Database::parse_id(id)?;
         let restores = self.count_restores(id).await?;
         let mut session = self.reader(&name).await?;
+        let _kill = self.kill_on_drop(&mut session, &self.dumper(&name).user).await?;
         session.execute(DUMP_SETTINGS).await?;
         let version = session.row("SELECT @@version").await?.at(0).to_owned();
         let Defaults { collation, comment } = Defaults::read(&mut session, &name).await?;
@@ -81,7 +101,7 @@ impl Databases {
             quoted(&comment)
         );
         let (buffer, warnings) = (header.into_bytes(), Warnings::default());
-        let mut dump = Dump { session, database: &name, output, buffer, warnings };
+        let mut dump = Dump { session, database: &name, mode, output, buffer, warnings };
         // All rows come first, so that no trigger fires and no broken object stops a client before it has loaded them.
         dump.write_tables().await?;
         dump.write_objects(&collation).await?;

@@ -10,7 +10,7 @@ mod dialect;
 use std::path::Path;
 
 use appliance_provider::{ApiError, Progress, Result, failure, space};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 use self::databases::Databases;
 use super::dump::FIRST_LINE;
@@ -37,7 +37,7 @@ const DISK_FULL: [u16; 5] = [28, 201, 1021, 1114, 1026];
 /// The server's errors for a shutdown, a lock that it could not get, a read-only server and a killed session.
 const INTERRUPTED: [u16; 6] = [1053, 1205, 1213, 1290, 1317, 1927];
 const SYNTAX_ERROR: u16 = 1064;
-const NO_SUCH_TABLE: u16 = 1146;
+pub(super) const NO_SUCH_TABLE: u16 = 1146;
 const CANNOT_CREATE_TABLE: u16 = 1005;
 /// The server's errors for missing privileges on a database, table or routine.
 const DENIED: [u16; 4] = [1044, 1142, 1143, 1370];
@@ -74,10 +74,25 @@ pub(super) async fn load(
     progress: &Progress,
     warnings: &mut Warnings,
 ) -> Result<bool> {
-    let unreadable = |error: std::io::Error| failure("cannot read the dump", &error);
     let file = tokio::fs::File::open(dump).await.map_err(unreadable)?;
     let size = file.metadata().await.map_err(unreadable)?.len().max(1);
     let mut file = BufReader::with_capacity(256 << 10, file);
+    let report = |read: u64| progress.set(format!("loading: {}%", read * 100 / size));
+    let is_own = load_script(session, staging, &mut file, report, warnings).await?;
+    progress.set("checking the constraints");
+    check_constraints(session, warnings).await?;
+    Ok(is_own)
+}
+
+/// Runs the statements of a dump in the session's database, and marks its placeholders with `staging`. `report` gets the
+/// number of bytes that were read.
+pub(super) async fn load_script(
+    session: &mut Connection,
+    staging: &str,
+    file: &mut (dyn AsyncBufRead + Send + Unpin),
+    report: impl Fn(u64),
+    warnings: &mut Warnings,
+) -> Result<bool> {
     let start = file.fill_buf().await.map_err(unreadable)?;
     if let Some((_, engine)) = FOREIGN.iter().find(|(magic, _)| start.starts_with(magic)) {
         return Err(foreign(engine));
@@ -96,7 +111,7 @@ pub(super) async fn load(
         (Splitter::new(), Checks::default(), Vec::new(), 0);
     loop {
         line.clear();
-        let mut limited = (&mut file).take(MAX_MESSAGE as u64);
+        let mut limited = (&mut *file).take(MAX_MESSAGE as u64);
         if limited.read_until(b'\n', &mut line).await.map_err(unreadable)? == 0 {
             break;
         }
@@ -118,7 +133,7 @@ pub(super) async fn load(
                 Item::Statement(line, sql) => {
                     let Some(sql) = checks.statement(sql, warnings)? else { continue };
                     let sql = dialect::adapt_table(sql, line, warnings)?;
-                    progress.set(format!("loading: {}%", read * 100 / size));
+                    report(read);
                     let ran = run(session, staging, (line, &sql), &checks, warnings).await;
                     // Users do not know the staging database.
                     ran.map_err(|error| ApiError {
@@ -136,9 +151,11 @@ pub(super) async fn load(
         return Err(invalid("the dump is truncated: its last lines are missing"));
     }
     session.execute("COMMIT").await?;
-    progress.set("checking the constraints");
-    check_constraints(session, warnings).await?;
     Ok(checks.is_own)
+}
+
+fn unreadable(error: impl std::error::Error + 'static) -> ApiError {
+    failure("cannot read the dump", &error)
 }
 
 fn without_name(message: &str, staging: &str) -> String {

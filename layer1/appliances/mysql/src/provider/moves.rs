@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use appliance_api::provider::{Inventory, MoveStep, Setting, SettingScope};
 use appliance_provider::{ApiError, Checksum, Database, Provisioned, Result};
+use futures_util::future::try_join_all;
+use parking_lot::Mutex;
 
 use super::rotation::end_sessions;
 use super::{Databases, Defaults, SIZE, console, find, objects, reader, swap};
@@ -15,6 +17,11 @@ use crate::wire::{Connection, identifier, quoted};
 const KEYS: &str = "SELECT 'index', index_name, table_name FROM information_schema.statistics \
      WHERE table_schema = DATABASE() UNION ALL SELECT 'constraint', constraint_name, table_name \
      FROM information_schema.table_constraints WHERE table_schema = DATABASE()";
+/// The largest table is last.
+const TABLES: &str = "SELECT table_name, table_type, auto_increment FROM information_schema.tables \
+     WHERE table_schema = DATABASE() AND table_type <> 'VIEW' ORDER BY data_length";
+/// How many tables are read at once.
+const CHECKSUM_SESSIONS: usize = 3;
 
 impl Databases {
     pub(super) async fn run_move_step(
@@ -35,7 +42,9 @@ impl Databases {
             }
             MoveStep::Checksum => {
                 let inventory = self.inspect(id, &database).await?;
-                let contents = contents(&mut self.reader(&database.name).await?).await?;
+                // In a rehearsal, the app is not locked out.
+                let contents =
+                    self.yield_to_app(&database.user, self.contents(&database.name)).await?;
                 return Ok(Inventory { contents, ..inventory });
             }
             MoveStep::Lock => self.lock_for_move(id, &database).await?,
@@ -90,11 +99,45 @@ impl Databases {
         find(&mut server, id, "1").await?;
         server.execute(format!("ALTER USER `{user}` ACCOUNT LOCK")).await?;
         console::remove(&mut server, user).await?;
+        // Each replica closes its own sessions when it applies these locks.
+        reader::lock(&mut server, user).await?;
         let sessions = format!("user = '{user}' OR (db = '{name}' AND user <> '{DUMPER}{name}')");
         end_sessions(&mut server, &sessions).await?;
         // A prepared transaction is a promise to commit, and no dump contains it.
         let checked = self.check_prepared_transactions(name).await;
         checked.map_err(|error| ApiError::validation_plain(error.message))
+    }
+
+    async fn contents(&self, database: &str) -> Result<BTreeMap<String, String>> {
+        let mut session = self.reader(database).await?;
+        let mut contents = BTreeMap::new();
+        for name in objects::list(&mut session).await? {
+            contents.insert(name.to_string(), String::new());
+        }
+        for key in session.query(KEYS).await? {
+            let name = format!("the {} {:?} of {:?}", key.at(0), key.at(1), key.at(2));
+            contents.insert(name, String::new());
+        }
+        let tables = session.query(TABLES).await?;
+        for table in tables.iter().filter(|table| !table.at(2).is_empty()) {
+            let name = format!("the counter of {:?}", table.at(0));
+            contents.insert(name, format!("the value {}", table.at(2)));
+        }
+        let queue = Mutex::new(tables);
+        let next_table = || queue.lock().pop();
+        let workers = (0..CHECKSUM_SESSIONS).map(|_| async {
+            let mut session = self.reader(database).await?;
+            session.execute("SET sql_mode = '', time_zone = '+00:00'").await?;
+            let mut checksums = Vec::new();
+            while let Some(table) = next_table() {
+                let has_history = table.at(1) == "SYSTEM VERSIONED";
+                let rows = checksum(&mut session, table.at(0), has_history).await?;
+                checksums.push((format!("the table {:?}", table.at(0)), rows));
+            }
+            Ok::<_, ApiError>(checksums)
+        });
+        contents.extend(try_join_all(workers).await?.into_iter().flatten());
+        Ok(contents)
     }
 }
 
@@ -104,29 +147,6 @@ async fn analyze(session: &mut Connection) -> Result<()> {
         session.execute(format!("ANALYZE TABLE {}", identifier(table.at(0)))).await?;
     }
     Ok(())
-}
-
-async fn contents(session: &mut Connection) -> Result<BTreeMap<String, String>> {
-    session.execute("SET sql_mode = '', time_zone = '+00:00'").await?;
-    let mut contents = BTreeMap::new();
-    for name in objects::list(session).await? {
-        contents.insert(name.to_string(), String::new());
-    }
-    for key in session.query(KEYS).await? {
-        let name = format!("the {} {:?} of {:?}", key.at(0), key.at(1), key.at(2));
-        contents.insert(name, String::new());
-    }
-    let tables = "SELECT table_name, table_type, auto_increment FROM information_schema.tables \
-                  WHERE table_schema = DATABASE() AND table_type <> 'VIEW'";
-    for table in session.query(tables).await? {
-        let (name, counter) = (table.at(0), table.at(2));
-        let rows = checksum(session, name, table.at(1) == "SYSTEM VERSIONED").await?;
-        contents.insert(format!("the table {name:?}"), rows);
-        if !counter.is_empty() {
-            contents.insert(format!("the counter of {name:?}"), format!("the value {counter}"));
-        }
-    }
-    Ok(contents)
 }
 
 /// It covers the stored columns. A sequence is a table with one row.

@@ -46,7 +46,7 @@ impl Databases {
 }
 
 /// Returns false if it has to be repeated, because it found something that a session may have used meanwhile.
-async fn lock_out(server: &mut Connection, user: &str, name: &str) -> Result<bool> {
+pub(super) async fn lock_out(server: &mut Connection, user: &str, name: &str) -> Result<bool> {
     // A login has the user's name before it reads the account. A session caches its privileges on its database.
     let sessions = format!("user = '{user}' OR (db = '{name}' AND user <> '{DUMPER}{name}')");
     end_sessions(server, &sessions).await?;

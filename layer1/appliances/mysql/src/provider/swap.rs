@@ -342,7 +342,7 @@ pub(super) async fn pending(server: &mut Connection, name: &str) -> Result<Optio
 }
 
 /// Whether a database has no tables, views, routines or events.
-async fn is_empty(server: &mut Connection, database: &str) -> Result<bool> {
+pub(super) async fn is_empty(server: &mut Connection, database: &str) -> Result<bool> {
     let lists = ["tables WHERE table", "routines WHERE routine", "events WHERE event"]
         .map(|list| format!("SELECT 1 FROM information_schema.{list}_schema = '{database}'"));
     Ok(server.query(&lists.join(" UNION ")).await?.is_empty())

@@ -53,6 +53,11 @@ pub(super) async fn move_tables(
         server.execute(format!("RENAME TABLE {}", moves.join(", "))).await?;
     }
     correct_defaults(server, owner, from, to).await?;
+    drop_placeholders(server, from, to).await
+}
+
+/// Drops what is marked as a placeholder of the staging database `from`, in the database `to`.
+pub(super) async fn drop_placeholders(server: &mut Connection, from: &str, to: &str) -> Result<()> {
     let placeholders = format!(
         "SELECT table_name FROM information_schema.tables WHERE table_schema = '{to}' AND table_comment = '{from}'"
     );

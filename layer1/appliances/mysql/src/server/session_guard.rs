@@ -1,4 +1,5 @@
-//! Closes a replica's sessions when it applies a new password: those of the user, and those of other apps in its database.
+//! Closes a replica's sessions when it applies a new password or locks an account: those of the user, and those of other
+//! apps in its database.
 //!
 //! The provider does this on the primary. A replica may be unreachable or behind at that time.
 
@@ -12,6 +13,11 @@ use crate::wire::{Connection, SqlError};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+struct Account {
+    password_hash: String,
+    is_locked: bool,
+}
+
 pub(super) async fn run(config: Config, data: Data) {
     let (mut known, mut was_replica) = (BTreeMap::new(), false);
     loop {
@@ -20,32 +26,39 @@ pub(super) async fn run(config: Config, data: Data) {
         let is_replica = !data.is_primary();
         if is_replica || was_replica {
             match check(&config, &data, &known).await {
-                Ok(passwords) => (known, was_replica) = (passwords, is_replica),
-                Err(error) => tracing::debug!(%error, "cannot check for new passwords"),
+                Ok(accounts) => (known, was_replica) = (accounts, is_replica),
+                Err(error) => tracing::debug!(%error, "cannot check for changed accounts"),
             }
         }
     }
 }
 
-/// Returns the password hash of each app's user and further logins. On a replica, one that is not `known` is new.
+/// Returns the account of each app's user and further logins. On a replica, one that is not `known` is new.
 async fn check(
     config: &Config,
     data: &Data,
-    known: &BTreeMap<String, String>,
-) -> Result<BTreeMap<String, String>, SqlError> {
+    known: &BTreeMap<String, Account>,
+) -> Result<BTreeMap<String, Account>, SqlError> {
     let mut server = Connection::open(LOCALHOST, config.port, ADMIN, &config.password.0).await?;
-    let mut passwords = BTreeMap::new();
+    let mut accounts = BTreeMap::new();
     let query = format!(
-        "SELECT User, authentication_string, name, BINARY User = owner FROM flynn.resources \
-         JOIN mysql.user ON BINARY User IN (owner, CONCAT(owner, '{READER}'), CONCAT(owner, '{CONSOLE}'))"
+        "SELECT User, JSON_VALUE(Priv, '$.authentication_string'), name, BINARY User = owner, \
+         JSON_CONTAINS(Priv, 'true', '$.account_locked') FROM flynn.resources \
+         JOIN mysql.global_priv ON BINARY User IN (owner, CONCAT(owner, '{READER}'), CONCAT(owner, '{CONSOLE}'))"
     );
     for row in server.query(&query).await? {
-        let (user, hash) = (row.at(0), row.at(1));
-        let is_new = known.get(user).map_or_else(|| !data.is_primary(), |old| old != hash);
-        if is_new {
+        let user = row.at(0);
+        let account = Account { password_hash: row.at(1).to_owned(), is_locked: row.at(4) == "1" };
+        let is_revoked = match known.get(user) {
+            Some(old) => {
+                old.password_hash != account.password_hash || (account.is_locked && !old.is_locked)
+            }
+            None => !data.is_primary(),
+        };
+        if is_revoked {
             server.execute(format!("KILL USER `{user}`")).await?;
         }
-        if is_new && row.at(3) == "1" {
+        if is_revoked && row.at(3) == "1" {
             let visitors = format!(
                 "SELECT DISTINCT user FROM information_schema.processlist \
                  WHERE db = '{}' AND user <> '{user}' AND user REGEXP '^[0-9a-f]{{32}}$'",
@@ -55,10 +68,10 @@ async fn check(
                 server.execute(format!("KILL USER `{}`", visitor.at(0))).await?;
             }
         }
-        passwords.insert(user.to_owned(), hash.to_owned());
+        accounts.insert(user.to_owned(), account);
     }
-    for removed in known.keys().filter(|user| !passwords.contains_key(*user)) {
+    for removed in known.keys().filter(|user| !accounts.contains_key(*user)) {
         server.execute(format!("KILL USER `{removed}`")).await?;
     }
-    Ok(passwords)
+    Ok(accounts)
 }

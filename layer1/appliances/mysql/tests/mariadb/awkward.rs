@@ -10,7 +10,8 @@ use crate::engine::follow;
 use crate::support::{Platform, TIMEOUT, admin, column, connect, run, server, until, volume};
 
 pub(crate) const COLLECTION: &str = include_str!("../../../../../tests/data/awkward/mysql.sql");
-const FINGERPRINT: &str = include_str!("../../../../../tests/data/awkward/mysql-fingerprint.sql");
+pub(crate) const FINGERPRINT: &str =
+    include_str!("../../../../../tests/data/awkward/mysql-fingerprint.sql");
 /// The objects of the collection that cannot be created again.
 const STALE: [&str; 4] = [
     "view \"stale_caller\"",
@@ -44,7 +45,7 @@ pub(crate) fn query(resource: &Provisioned, script: &str) -> String {
 }
 
 #[track_caller]
-fn assert_fingerprint(resource: &Provisioned, expected: &str) {
+pub(crate) fn assert_fingerprint(resource: &Provisioned, expected: &str) {
     assert_same_lines(&query(resource, FINGERPRINT), expected);
 }
 

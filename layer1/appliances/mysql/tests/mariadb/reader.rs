@@ -6,7 +6,7 @@ use appliance_mysql::wire::Connection;
 use crate::support::{APP_CONNECTIONS, Platform, connect, run, until, volume};
 
 /// The resource with the credentials of another login.
-async fn reader(
+pub(crate) async fn reader(
     platform: &Platform,
     resource: &Provisioned,
     request: LoginRequest,
@@ -91,6 +91,8 @@ async fn consoles_dumps_and_slow_queries_work_at_the_connection_limit() {
         slow.iter().any(|it| it.query.ends_with("`orders` WHERE `a` = ?") && it.total_ms > 0.0)
     })
     .await;
+    platform.dump(&other).await;
+    provider.move_step(&other, &MoveStep::Checksum).await.unwrap();
     assert_eq!(provider.slow_queries(&other).await.unwrap(), []);
     let all = run(&other, "SELECT * FROM performance_schema.events_statements_summary_by_digest");
     assert_eq!(all.await.unwrap_err().code(), Some(1142));

@@ -1,9 +1,10 @@
 //! Dumps sequences, and tables with their rows.
 
-use appliance_provider::{ApiError, Result};
+use appliance_provider::{ApiError, CopyMode, Result};
 
 use super::Dump;
 use super::columns::{Column, hexadecimal};
+use crate::provider::load::NO_SUCH_TABLE;
 use crate::provider::rewrite::remove_database;
 use crate::provider::swap::staging_name;
 use crate::provider::warnings::excerpt;
@@ -28,6 +29,9 @@ impl Dump<'_> {
         // The defaults of columns may use sequences.
         tables.sort_by_key(|table| table.at(1) != "SEQUENCE");
         for table in &tables {
+            if self.mode == CopyMode::Rehearsal && !self.restart_transaction(table.at(0)).await? {
+                continue;
+            }
             let written = match table.at(1) {
                 "SEQUENCE" => self.write_sequence(table.at(0)).await,
                 _ => self.write_table(table.at(0)).await,
@@ -38,6 +42,15 @@ impl Dump<'_> {
             })?;
         }
         Ok(self.session.execute("COMMIT").await?)
+    }
+
+    /// Releases the tables that were read, and locks the next one in its current form, so that the app can change the
+    /// others. Returns false if it was dropped.
+    async fn restart_transaction(&mut self, table: &str) -> Result<bool> {
+        self.session.execute("START TRANSACTION").await?;
+        let lock = format!("SELECT 1 FROM {} LIMIT 0", identifier(table));
+        // Any other error occurs again when the table is read.
+        Ok(!self.session.execute(lock).await.is_err_and(|it| it.code() == Some(NO_SUCH_TABLE)))
     }
 
     async fn write_sequence(&mut self, sequence: &str) -> Result<()> {
