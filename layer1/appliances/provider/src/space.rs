@@ -16,9 +16,35 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The usable bytes of the server at this address. `None` if its driver is unavailable, or too old to report them.
 pub async fn query_driver(host: &str, port: u16) -> Option<u64> {
+    query(host, port).await.map(|space| space.usable)
+}
+
+/// The bytes that the server at this address lacks to lift its restrictions, or 0 if that is unknown.
+pub async fn query_missing(host: &str, port: u16) -> u64 {
+    let space = tokio::time::timeout(TIMEOUT, query(host, port)).await;
+    space.ok().flatten().map_or(0, |space| space.missing)
+}
+
+async fn query(host: &str, port: u16) -> Option<DiskSpace> {
     let driver = Client::new(&format!("http://{host}:{}", port.checked_add(1)?)).ok()?;
-    let space = driver.without_redirects().get_json::<DiskSpace>("/space").await;
-    space.ok().map(|space| space.usable)
+    driver.without_redirects().get_json("/space").await.ok()
+}
+
+/// The space that has to be freed, in words. 0 means that the amount is unknown.
+pub fn describe_missing(bytes: u64) -> String {
+    match bytes {
+        0 => "enough space".to_owned(),
+        bytes => format!("another {}MB", bytes.div_ceil(1 << 20)),
+    }
+}
+
+/// What makes a database writable again, for its problem. `delete` says how its engine deletes data.
+pub fn next_steps(missing: u64, provider: &str, delete: &str) -> String {
+    let amount = describe_missing(missing);
+    format!(
+        "Writes resume when {amount} is free: enlarge a team's server with `flynn resource resize SERVER --disk SIZE`, \
+         purge a copy that `flynn resource removed {provider}` lists, or {delete}"
+    )
 }
 
 /// Fails unless a database of `bytes` fits. With 0 for an unknown size, it fails only if no space is usable.
