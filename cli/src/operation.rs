@@ -1,7 +1,8 @@
 //! Follows operations of all kinds. The controller runs them, so they continue when this process exits.
 
 use compose_client::Output;
-use controller_api::Followed;
+use controller_api::{AnyOperation, ClientError, Followed, OperationStatus};
+use kit_ids::OperationId;
 
 use crate::attached::unless_interrupted;
 use crate::connection::Controller;
@@ -45,9 +46,58 @@ pub(crate) async fn follow<T: Followed>(
     }
 }
 
+/// Requests a cancellation and waits for its effect. Fails if it came too late.
+pub(crate) async fn cancel(
+    controller: &Controller,
+    id: &OperationId,
+    json: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let requested = controller.cancel_operation(id).await.map_err(failed)?;
+    let name = format!("the operation on {} ({})", requested.target(), requested.action);
+    context.stderr(format!("Requested to cancel {name}."))?;
+    let finished = follow_any(controller, requested, context).await?;
+    if json {
+        context.json(&finished)?;
+    }
+    let error = finished.error.as_deref().unwrap_or_default();
+    if finished.status == OperationStatus::Complete {
+        return Err(Error::msg("it was too late to cancel the operation, and it is complete"));
+    }
+    if !finished.is_canceled() {
+        return Err(Error::msg(format!("the operation was not canceled, but has failed: {error}")));
+    }
+    // The first line only names who has canceled it.
+    error.lines().skip(1).try_for_each(|line| context.stderr(line))?;
+    let rest = if finished.kind == "compose" { " Its finished steps remain." } else { "" };
+    context.stderr(format!("Canceled {name}.{rest}"))
+}
+
+pub(crate) async fn follow_any(
+    controller: &Controller,
+    found: AnyOperation,
+    context: &mut Context<'_>,
+) -> Result<AnyOperation> {
+    let app = found.app.clone();
+    follow(controller, found, app.as_deref(), context).await
+}
+
+pub(crate) fn failed(error: ClientError) -> Error {
+    let is_older = error.is_not_found() && error.api().is_none();
+    let error = Error::requiring("`flynn operation`", error);
+    if !is_older {
+        return error;
+    }
+    error.hint("until then, use `flynn resource operations`, `flynn backup restores` or `flynn compose wait`")
+}
+
 impl Output for &Screen<'_, '_> {
     async fn line(&mut self, text: &str) {
         // A closed stderr is no reason to stop following, since the exit status still matters.
         drop(self.stderr(text));
+    }
+
+    fn status(&mut self, text: Option<String>) {
+        self.set_operation_status(text);
     }
 }

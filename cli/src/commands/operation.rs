@@ -1,12 +1,11 @@
 //! `flynn operation`: lists, follows and cancels operations of all kinds.
 
-use controller_api::{AnyOperation, ClientError, OperationStatus};
 use kit_ids::OperationId;
 
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::operation;
+use crate::operation::{cancel, failed, follow_any};
 use crate::render::age;
 
 /// List, follow and cancel operations on databases, restores, and changes of compose projects
@@ -73,52 +72,8 @@ async fn show(
     if json {
         return context.json(&found);
     }
-    match follow(controller, found, context).await?.error {
+    match follow_any(controller, found, context).await?.error {
         Some(error) => Err(Error::msg(error)),
         None => context.stderr("The operation is complete."),
     }
-}
-
-async fn cancel(
-    controller: &Controller,
-    id: &OperationId,
-    json: bool,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    let requested = controller.cancel_operation(id).await.map_err(failed)?;
-    let name = format!("the operation on {} ({})", requested.target(), requested.action);
-    context.stderr(format!("Requested to cancel {name}."))?;
-    let finished = follow(controller, requested, context).await?;
-    if json {
-        context.json(&finished)?;
-    }
-    let error = finished.error.as_deref().unwrap_or_default();
-    if finished.status == OperationStatus::Complete {
-        return Err(Error::msg("it was too late to cancel the operation, and it is complete"));
-    }
-    if !finished.is_canceled() {
-        return Err(Error::msg(format!("the operation was not canceled, but has failed: {error}")));
-    }
-    // The first line only names who has canceled it.
-    error.lines().skip(1).try_for_each(|line| context.stderr(line))?;
-    let rest = if finished.kind == "compose" { " Its finished steps remain." } else { "" };
-    context.stderr(format!("Canceled {name}.{rest}"))
-}
-
-async fn follow(
-    controller: &Controller,
-    found: AnyOperation,
-    context: &mut Context<'_>,
-) -> Result<AnyOperation> {
-    let app = found.app.clone();
-    operation::follow(controller, found, app.as_deref(), context).await
-}
-
-fn failed(error: ClientError) -> Error {
-    let is_older = error.is_not_found() && error.api().is_none();
-    let error = Error::requiring("`flynn operation`", error);
-    if !is_older {
-        return error;
-    }
-    error.hint("until then, use `flynn resource operations`, `flynn backup restores` or `flynn compose wait`")
 }

@@ -1,6 +1,6 @@
 //! `move`: moves a database to another server, and `flynn resource move-shared` all that are on the shared servers.
 
-use controller_api::{OperationKind, OperationRequest, SharedDatabase};
+use controller_api::{OperationKind, OperationRequest, SharedDatabase, duration};
 use kit_terminal::Table;
 
 use super::placement::Placement;
@@ -10,23 +10,53 @@ use crate::error::{Error, Result};
 
 /// Move the database to another server or major version
 ///
-/// By default it goes to its team's server. It is unavailable while it is copied and verified, and keeps its
-/// credentials. After a failure it stays where it was.
+/// By default it goes to its team's server. The copy is first rehearsed while the app keeps running. The database is
+/// then unavailable while it is copied again and verified, and keeps its credentials. After a failure or a
+/// cancellation it stays where it was.
 #[derive(Debug, clap::Args)]
 pub(crate) struct Move {
     #[command(flatten)]
     placement: Placement,
+    /// Stay on the current server if the database would be unavailable for longer, such as 30s or 5m
+    #[arg(long, value_name = "duration", value_parser = duration::positive_seconds)]
+    max_pause: Option<u32>,
+    /// Return to the old copy that the last move has kept. It lacks all later writes
+    #[arg(long)]
+    undo: bool,
+    /// Only rehearse the move and measure its pause. With --undo, only list the changes that would be lost
+    #[arg(long)]
+    dry_run: bool,
     #[arg(short, long)]
     yes: bool,
 }
 
 pub(crate) async fn run(db: Selection<'_>, args: Move, context: &mut Context<'_>) -> Result<()> {
+    let Move { placement, max_pause, undo, dry_run, yes } = args;
     let Attached { app, id, .. } = Attached::find(db, context).await?;
     let title = db.engine.title;
-    let warning = format!("The {title} database of {app} is unavailable while it is copied.");
-    confirm(&warning, args.yes, context)?;
-    let request = OperationRequest::for_resource(OperationKind::Move, db.engine.provider, &id);
-    let request = OperationRequest { options: args.placement.resolve(context).await?, ..request };
+    let request = OperationRequest {
+        options: placement.resolve(context).await?,
+        max_pause,
+        undo,
+        dry_run,
+        ..OperationRequest::for_resource(OperationKind::Move, db.engine.provider, &id)
+    };
+    if undo && !dry_run && !yes {
+        operation::complete(&OperationRequest { dry_run: true, ..request.clone() }, context)
+            .await?;
+        // Unlike a move, this loses writes, so a script must also confirm it.
+        let question = format!(
+            "The {title} database of {app} returns to the old copy, without the writes since the move. Continue?"
+        );
+        if !context.confirm(&question)? {
+            return Err(Error::msg("cancelled: nothing was moved"));
+        }
+    } else if !dry_run {
+        let warning = format!(
+            "After a rehearsal, the {title} database of {app} is unavailable while it is copied."
+        );
+        confirm(&warning, yes, context)?;
+    }
     operation::complete(&request, context).await.map(drop)
 }
 

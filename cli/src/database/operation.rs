@@ -11,6 +11,16 @@ use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 use crate::render::age;
 
+#[derive(Debug, clap::Subcommand)]
+pub(crate) enum Action {
+    /// Cancel an operation, and wait until it has stopped. Fails if it was too late
+    Cancel {
+        /// The operation's ID
+        #[arg(value_name = "id")]
+        id: OperationId,
+    },
+}
+
 /// Starts an operation and prints its messages until it has finished. It may have failed: see [`result`].
 pub(crate) async fn run(
     request: &OperationRequest,
@@ -18,6 +28,11 @@ pub(crate) async fn run(
 ) -> Result<Operation> {
     let (controller, app) = context.controller_and_app()?;
     let started = controller.start_operation(&app, request).await.map_err(|error| {
+        // Controllers up to 0.5.0 have no error code for this.
+        let lacks = |field| error.to_string().contains(&format!("unknown field `{field}`"));
+        if ["max_pause", "dry_run", "undo"].into_iter().any(lacks) {
+            return Error::unsupported("a move with --max-pause, --dry-run or --undo");
+        }
         // These have hints of their own.
         let is_denied =
             matches!(error.api_code(), Some(ErrorCode::Unauthorized | ErrorCode::Forbidden));
@@ -106,9 +121,11 @@ pub(crate) async fn list(
     let operations = controller.operations(&app).await.map_err(request_failed)?;
     let header = ["ID", "KIND", "PROVIDER", "STATUS", "STARTED", "AUTHOR", "ERROR"];
     context.list(json, operations, header, |operation| {
+        let undo = if operation.undo { "-undo" } else { "" };
+        let dry_run = if operation.dry_run { "-dry-run" } else { "" };
         [
             operation.id.to_string(),
-            operation.kind.to_string(),
+            format!("{}{undo}{dry_run}", operation.kind),
             operation.provider,
             operation.status.to_string(),
             age(operation.created_at),

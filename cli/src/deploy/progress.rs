@@ -19,11 +19,21 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct Screen<'a, 'b> {
     context: RefCell<&'a mut Context<'b>>,
     has_status: Cell<bool>,
+    /// How far the followed operation is. It is shown while no deployment is running.
+    operation: RefCell<Option<String>>,
 }
 
 impl<'a, 'b> Screen<'a, 'b> {
     pub(crate) fn new(context: &'a mut Context<'b>) -> Self {
-        Self { context: RefCell::new(context), has_status: Cell::new(false) }
+        Self {
+            context: RefCell::new(context),
+            has_status: Cell::new(false),
+            operation: RefCell::default(),
+        }
+    }
+
+    pub(crate) fn set_operation_status(&self, text: Option<String>) {
+        self.operation.replace(text);
     }
 
     pub(crate) fn stderr(&self, line: impl Display) -> Result<()> {
@@ -59,7 +69,13 @@ impl<'a, 'b> Screen<'a, 'b> {
             tokio::time::sleep(INTERVAL).await;
             // The work reports a controller that stays unavailable.
             let Ok(Some(status)) = poll(controller, app, &mut watched).await else {
-                self.erase();
+                match self.operation.borrow().as_deref().filter(|_| progress::can_overwrite()) {
+                    Some(text) => {
+                        progress::print(text);
+                        self.has_status.set(true);
+                    }
+                    None => self.erase(),
+                }
                 continue;
             };
             if let Some(cause) = status.cause.filter(|cause| causes.insert(cause.clone())) {

@@ -4,7 +4,7 @@ use kit_ids::OperationId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ComposeStep, OperationStatus, Timestamp};
+use crate::{ComposeStep, MoveProgress, OperationStatus, Timestamp};
 
 /// An operation of any kind: a change of several steps, which continues without its client. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -31,6 +31,9 @@ pub struct AnyOperation {
     pub can_cancel: bool,
     /// What has happened so far, the oldest first. It is empty in lists.
     pub messages: Vec<ComposeStep>,
+    /// The state of a move's copy, while that is running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<MoveProgress>,
     /// Why the operation failed. It can have several lines.
     pub error: Option<String>,
     pub created_at: Timestamp,

@@ -4,7 +4,7 @@ use kit_ids::{AppId, DeploymentId, OperationId, ReleaseId, ResourceId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ServerOptions, Timestamp};
+use crate::{MoveProgress, ServerOptions, Timestamp};
 
 crate::names::text_enum! {
     /// What an operation does.
@@ -72,9 +72,19 @@ pub struct OperationRequest {
     /// For `rotate`: the teams whose shared variables are updated, with the apps that refer to those variables.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub update_teams: Vec<String>,
-    /// For `add`: the server and the locale of the new database.
+    /// For `add` and `move`: the database's server, and the locale of a new one.
     #[serde(default, skip_serializing_if = "ServerOptions::is_default")]
     pub options: ServerOptions,
+    /// For `move`: the longest pause, in seconds. The database stays on its server if the rehearsal or the copy takes
+    /// longer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_pause: Option<u32>,
+    /// For `move`: stops after the rehearsal. With `undo`, it only reports the writes that would be lost.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    pub dry_run: bool,
+    /// For `move`: returns to the old copy that the last move has kept. It lacks all later writes.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    pub undo: bool,
 }
 
 /// The copies of a resource's current password that a rotation updates only on request.
@@ -122,6 +132,9 @@ impl OperationRequest {
             update_apps: Vec::new(),
             update_teams: Vec::new(),
             options: ServerOptions::default(),
+            max_pause: None,
+            dry_run: false,
+            undo: false,
         }
     }
 
@@ -162,6 +175,15 @@ pub struct Operation {
     pub variables: Vec<String>,
     /// What has happened so far, the oldest first.
     pub messages: Vec<OperationMessage>,
+    /// The state of a move's copy, while that is running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<MoveProgress>,
+    /// Whether it is a move that changes nothing, as in its request.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    pub dry_run: bool,
+    /// Whether it is the undo of a move, as in its request.
+    #[serde(default, skip_serializing_if = "crate::wire::absent")]
+    pub undo: bool,
     /// Why the operation failed.
     pub error: Option<String>,
     pub created_at: Timestamp,

@@ -1,6 +1,6 @@
 //! Queries across the tables of all kinds of operations.
 
-use controller_api::{AnyOperation, ComposeStep, OperationStatus, Timestamp};
+use controller_api::{AnyOperation, ComposeStep, MoveProgress, OperationStatus, Timestamp};
 use kit_ids::{AppId, GroupId, OperationId};
 use kit_pg::{Json, Row};
 use serde::Deserialize;
@@ -52,6 +52,7 @@ struct Report {
     author: String,
     #[serde(default, alias = "steps")]
     messages: Vec<ComposeStep>,
+    progress: Option<MoveProgress>,
     error: Option<String>,
     created_at: Timestamp,
     finished_at: Option<Timestamp>,
@@ -107,6 +108,7 @@ fn from_row(row: &Row) -> Result<(Kind, AnyOperation)> {
         canceled_by: report.error.as_deref().and_then(cancellations::requester_in),
         can_cancel: false,
         messages: report.messages,
+        progress: report.progress.filter(|_| report.finished_at.is_none()),
         error: report.error,
         created_at: report.created_at,
         finished_at: report.finished_at,
@@ -117,7 +119,11 @@ fn from_row(row: &Row) -> Result<(Kind, AnyOperation)> {
 fn action(kind: &Kind, report: &serde_json::Value) -> String {
     let text = |field: &str| report[field].as_str().unwrap_or_default();
     match kind {
-        Kind::Resource(_) => format!("{} {}", text("kind"), text("provider")),
+        Kind::Resource(_) => {
+            let rehearse = if report["dry_run"] == true { "rehearse " } else { "" };
+            let undo = if report["undo"] == true { "undo " } else { "" };
+            format!("{rehearse}{undo}{} {}", text("kind"), text("provider"))
+        }
         Kind::Restore if !text("undoes").is_empty() => {
             format!("undo restore {:.8}", text("undoes"))
         }

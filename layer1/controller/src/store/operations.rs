@@ -33,6 +33,8 @@ pub(crate) enum Stage {
     /// The provider creates or restores the resource.
     #[default]
     Provision,
+    /// A move copies its database while the apps keep using it, and discards the copy.
+    Rehearse,
     /// The new resource gets its data.
     Copy,
     /// A moved database lets its apps in.
@@ -97,6 +99,22 @@ pub(crate) struct Move {
     pub(crate) bytes: u64,
     /// When the pause began. It is set for as long as the source may be locked.
     pub(crate) locked_at: Option<Timestamp>,
+    /// Whether an undo has compared the copy that it has left.
+    #[serde(default)]
+    pub(crate) has_reported_losses: bool,
+}
+
+impl Move {
+    pub(crate) fn new(source: Option<&str>, target: Option<&str>, bytes: u64) -> Self {
+        Self {
+            source: source.map(str::to_owned),
+            target: target.map(str::to_owned),
+            password: hex::encode(rand::random::<[u8; 16]>()),
+            bytes,
+            locked_at: None,
+            has_reported_losses: false,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -207,5 +225,8 @@ pub(crate) async fn running_in_team(db: &impl Db, app: &AppId) -> Result<i64> {
 }
 
 fn report(row: &Row) -> Result<Operation> {
-    Ok(row.try_get::<_, Json<_>>("report")?.0)
+    let mut report: Operation = row.try_get::<_, Json<_>>("report")?.0;
+    // The restore of a cluster ends a move without its worker.
+    report.progress.take_if(|_| report.finished_at.is_some());
+    Ok(report)
 }

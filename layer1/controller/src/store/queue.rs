@@ -105,10 +105,12 @@ pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Resu
              EXISTS (SELECT 1 FROM hold) \
              OR cardinality(waits_for) > 0 AND cardinality(waits_for) = (SELECT count(*) FROM deployments \
                WHERE deployments.id = ANY(waits_for) AND deployments.finished_at IS NULL)))";
+    // A move that has locked its apps out, or is canceled, must not wait for other copies.
     let lacks_copy_slot = format!(
         "task ? 'copies_for' AND NOT EXISTS (SELECT 1 FROM operations \
            WHERE operations.finished_at IS NULL AND operations.id::text = task ->> 'id' \
-           AND progress ->> 'stage' NOT IN ('provision', 'copy')) \
+           AND (progress ->> 'stage' NOT IN ('provision', 'rehearse', 'copy') OR worker_jobs.canceled_by IS NOT NULL \
+             OR report #>> '{{progress,paused_seconds}}' IS NOT NULL)) \
          AND (SELECT count(*) >= {MAX_COPIES} OR {MAX_COPIES_PER_TEAM} <= count(*) FILTER ( \
              WHERE other.task -> 'copies_for' = worker_jobs.task -> 'copies_for') \
            FROM worker_jobs AS other WHERE other.task ? 'copies_for' AND other.claimed_until > clock_timestamp())"

@@ -1,6 +1,9 @@
 //! Databases with the awkward schemas move between servers under a writer, and nothing is lost or changed.
 #![expect(clippy::print_stdout, reason = "the log reports the pauses")]
 
+mod replicas;
+mod session;
+mod stopped;
 mod writer;
 
 use std::io::{Seek as _, Write as _};
@@ -251,6 +254,13 @@ fn databases_leave_the_shared_servers_of_1e8f4147() {
         ensure!(platform.sql("shop", "SELECT count(*), sum(n) FROM orders")? == "1000|500500");
         let variables = platform.fetch(&format!("http://shop.{DOMAIN}/proc/self/environ"))?;
         ensure!(variables.contains("PGHOST=leader.db-") && !variables.contains("leader.postgres."));
+
+        for engine in [&MYSQL, &MONGODB] {
+            let undo = ["-a", APP, engine.console[0], "move", "--undo"];
+            let (is_undone, output) = run(&platform, &[&undo])?;
+            ensure!(is_undone && output.contains(TABLE), "{output}");
+            Writer::start(&platform, engine, 1_000_000).await?.verify(&platform).await?;
+        }
         Ok(())
     });
 }

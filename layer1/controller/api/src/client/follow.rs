@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use super::{Client, path};
 use crate::{
-    AnyOperation, ComposeOperation, ComposeStep, Operation, OperationMessage, OperationStatus,
-    Restore,
+    AnyOperation, ComposeOperation, ComposeStep, MoveProgress, Operation, OperationMessage,
+    OperationStatus, Restore,
 };
 
 /// The pause between two polls grows from the first of these to the second.
@@ -26,10 +26,14 @@ pub trait Followed: DeserializeOwned + PartialEq {
     fn status(&self) -> OperationStatus;
     /// What has happened so far, the oldest first.
     fn steps(&self) -> Vec<ComposeStep>;
+
+    fn progress(&self) -> Option<&MoveProgress> {
+        None
+    }
 }
 
 macro_rules! followed {
-    ($type:ty, $steps:ident, |$it:ident| $segments:expr) => {
+    ($type:ty, $steps:ident, $($progress:ident,)? |$it:ident| $segments:expr) => {
         impl Followed for $type {
             fn id(&self) -> &OperationId {
                 &self.id
@@ -47,12 +51,21 @@ macro_rules! followed {
             fn steps(&self) -> Vec<ComposeStep> {
                 self.$steps.iter().cloned().map(ComposeStep::from).collect()
             }
+
+            $(fn progress(&self) -> Option<&MoveProgress> {
+                self.$progress.as_ref()
+            })?
         }
     };
 }
 
-followed!(AnyOperation, messages, |it| ["operations", it.id.as_str()]);
-followed!(Operation, messages, |it| ["apps", it.app.as_str(), "operations", it.id.as_str()]);
+followed!(AnyOperation, messages, progress, |it| ["operations", it.id.as_str()]);
+followed!(Operation, messages, progress, |it| [
+    "apps",
+    it.app.as_str(),
+    "operations",
+    it.id.as_str()
+]);
 followed!(Restore, messages, |it| ["restores", it.id.as_str()]);
 followed!(ComposeOperation, steps, |it| ["compose", &it.project, "operations", it.id.as_str()]);
 

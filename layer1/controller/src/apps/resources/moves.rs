@@ -38,6 +38,13 @@ pub(super) async fn check(
             "a move keeps the database's locale: to change it, restore a dump into a new database",
         ));
     }
+    if request.max_pause == Some(0) {
+        return Err(Error::field("max_pause", "must be at least one second"));
+    }
+    if request.undo && !request.options.is_default() {
+        let why = "cannot be combined with the options of a server: it returns to the former one";
+        return Err(Error::field("undo", why));
+    }
     for id in &resource.apps {
         let Some(user) = optional(store::apps::find(db, id.as_str()).await)? else { continue };
         if user.is_system() {

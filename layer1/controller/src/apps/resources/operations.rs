@@ -81,6 +81,9 @@ pub(crate) async fn queue_after(
     audit::note("database", &request.database);
     audit::note("at", request.at);
     audit::note("options", Some(&request.options).filter(|it| !it.is_default()));
+    audit::note("max_pause", request.max_pause);
+    audit::note("dry_run", request.dry_run.then_some(true));
+    audit::note("undo", request.undo.then_some(true));
     audit::note("update_apps", Some(&request.update_apps).filter(|it| !it.is_empty()));
     audit::note("update_teams", Some(&request.update_teams).filter(|it| !it.is_empty()));
     // The search for copies reads every app's release, so it must not hold the lock.
@@ -117,6 +120,9 @@ pub(crate) async fn queue_after(
         deployment: None,
         variables: Vec::new(),
         messages: Vec::new(),
+        progress: None,
+        dry_run: request.dry_run,
+        undo: request.undo,
         error: None,
         created_at: Timestamp(chrono::Utc::now()),
         finished_at: None,
@@ -204,7 +210,10 @@ pub(crate) async fn find_provider(db: &impl GenericClient, name: &str) -> Result
 /// Refuses missing fields and those of other kinds, and normalizes the name.
 fn check_fields(request: &mut OperationRequest) -> Result<()> {
     let kind = request.kind;
-    let fields: [(&str, bool, &[OperationKind], bool); 9] = [
+    let fields: [(&str, bool, &[OperationKind], bool); 12] = [
+        ("max_pause", request.max_pause.is_some(), &[Move], false),
+        ("dry_run", request.dry_run, &[Move], false),
+        ("undo", request.undo, &[Move], false),
         ("options", !request.options.is_default(), &[Add, Move], false),
         (
             "resource",
@@ -364,8 +373,9 @@ pub(crate) async fn replaced(
     Ok(all.into_iter().find(|it| engine.is_selected(it, env, request.name.as_deref())))
 }
 
-/// Fails while an operation changes one of the resources with these IDs.
+/// Fails while an operation or a purge changes one of the resources with these IDs.
 pub(crate) async fn refuse_busy(db: &impl GenericClient, resources: &[String]) -> Result<()> {
+    super::kept::refuse_during_purge(db, resources).await?;
     let latest = store::operations::latest_of(db, resources).await?;
     let Some(running) = latest.filter(|it| it.status == OperationStatus::Running) else {
         return Ok(());

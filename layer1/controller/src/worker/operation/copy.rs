@@ -8,8 +8,9 @@ use kit_http::{ClientError, encode_component};
 use super::call::{CallError, Effect};
 use super::{Failure, Next, RETRIES, Run, Step};
 use crate::apps::resources::backups;
+use crate::apps::resources::servers::growth;
 use crate::apps::resources::{dumps, relay, servers};
-use crate::error::Error;
+use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::operations::Stage;
@@ -31,7 +32,13 @@ impl Run<'_> {
         self.note(format!("Copying the data into resource {id}..."));
         let warnings = match source {
             Some(source) => self.copy_resource(&provider, &source, &target).await?,
-            None => self.copy_backup(&caller, app.team_name(), &provider, target).await?,
+            None => {
+                // The data was perhaps smaller at that time, so the restore is tried in any case.
+                if let Err(error) = self.grow_for_backup(&provider, &target).await {
+                    self.warn(format!("warning: {}", error.message()));
+                }
+                self.copy_backup(&caller, app.team_name(), &provider, target).await?
+            }
         };
         for warning in warnings {
             self.warn(format!("warning: {warning}"));
@@ -48,16 +55,31 @@ impl Run<'_> {
     ) -> Step<Vec<String>> {
         let origin = servers::provider_of(self.worker, provider, &source.external_id).await?;
         let located = servers::provider_of(self.worker, provider, &target.external_id).await?;
+        growth::ensure_for_copy(&self.worker.0.controller, &origin, source, target).await?;
         let source = dumps::endpoint(self.worker, &origin, source).await?;
         let target = dumps::endpoint(self.worker, &located, target).await?;
         let copy = async {
             let (dumped, restore) = match origin.url == located.url {
                 true => (Vec::new(), target.client.copy(&target.resource, &source.resource).await?),
-                false => relay::upload(&source, &target).await?,
+                false => relay::upload(&source, &target, |_| {}).await?,
             };
             Ok::<_, ClientError>([dumped, restore.finish(|_| {}).await?].concat())
         };
         self.call(async { copy.await.map_err(|error| CallError::new(provider, &error)) }).await
+    }
+
+    /// Grows the target's server for the current size of the database, unless the restore may have begun.
+    async fn grow_for_backup(&self, provider: &Provider, target: &Resource) -> Result<()> {
+        let name = self.operation.request.database.as_deref();
+        let Some(name) = name.filter(|_| !self.operation.progress.is_uncertain) else {
+            return Ok(());
+        };
+        let found =
+            store::resources::find_database(&self.worker.client().await?, &provider.name, name)
+                .await;
+        let Some(source) = optional(found)?.map(|owned| owned.resource) else { return Ok(()) };
+        let origin = servers::provider_of(self.worker, provider, &source.external_id).await?;
+        growth::ensure_for_copy(&self.worker.0.controller, &origin, &source, target).await
     }
 
     /// The backup service knows a restore by its target, and forgets it when it restarts. So a restore that may have

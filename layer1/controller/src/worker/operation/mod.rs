@@ -7,7 +7,7 @@
 //! | attach, detach | deploy |
 //! | remove | deploy, deprovision, propagate |
 //! | rotate | rotate, propagate |
-//! | move | provision, copy, open, propagate, deprovision: see `moves` |
+//! | move | provision, rehearse, copy, open, propagate, deprovision: see `moves` |
 //!
 //! If the new resource replaces a database of a compose project, `propagate` follows `deploy`.
 //!
@@ -56,7 +56,7 @@ impl Operation for Unfinished {
     fn stage(&self) -> Definition<Self> {
         let progress = &self.progress;
         if self.report.kind == OperationKind::Move {
-            return moves::definition(progress);
+            return moves::definition(self);
         }
         let until_called = if progress.is_uncertain { Cancel::TooLate } else { Cancel::Undo };
         match progress.stage {
@@ -65,7 +65,8 @@ impl Operation for Unfinished {
                 stage!(provision, abandon_request, Cancel::InAction)
             }
             Stage::Provision => stage!(provision, abandon_request, Cancel::Undo),
-            Stage::Copy => stage!(copy, start_undo, Cancel::Undo),
+            // Only a move has the stage `rehearse`.
+            Stage::Rehearse | Stage::Copy => stage!(copy, start_undo, Cancel::Undo),
             Stage::Deploy if progress.deployment.is_none() => {
                 stage!(deploy, start_undo, Cancel::Undo)
             }
@@ -82,6 +83,7 @@ impl Operation for Unfinished {
         self.progress.stage = stage;
         self.progress.is_uncertain = false;
         self.progress.deployment = None;
+        self.report.progress = None;
     }
 
     async fn input(_: &impl GenericClient, _: &OperationId) -> Result<Option<()>> {

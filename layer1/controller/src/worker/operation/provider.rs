@@ -35,8 +35,8 @@ impl Run<'_> {
             quotas::check_next_database(&self.worker.client().await?, &self.operation.report.app)
                 .await?;
         }
-        let options = self.options(&provider).await?;
-        let placement = Box::pin(self.place(&provider, &app, &options)).await?;
+        let (options, source) = self.options(&provider).await?;
+        let placement = Box::pin(self.place(&provider, &app, &options, source.as_ref())).await?;
         let located = placement.provider(&provider);
         let mut config = self.config();
         // A provider restores a resource only once, and only that response has its password.
@@ -77,8 +77,8 @@ impl Run<'_> {
         config
     }
 
-    /// A copy gets a server like that of its source.
-    async fn options(&self, provider: &Provider) -> Result<ServerOptions> {
+    /// A copy gets a server like that of its source, which is returned too.
+    async fn options(&self, provider: &Provider) -> Result<(ServerOptions, Option<Resource>)> {
         let (db, request) = (self.worker.client().await?, &self.operation.request);
         let source = match (&request.resource, &request.database) {
             (Some(id), _) => Some(store::resources::find(&db, id).await?),
@@ -87,10 +87,8 @@ impl Run<'_> {
             }
             (None, None) => None,
         };
-        match source {
-            Some(source) => servers::options_like(&db, provider, &source.resource).await,
-            None => Ok(request.options.clone()),
-        }
+        let Some(source) = source else { return Ok((request.options.clone(), None)) };
+        Ok((servers::options_like(&db, provider, &source.resource).await?, Some(source.resource)))
     }
 
     /// Chooses the server. A request that may have had an effect is repeated on the same one.
@@ -99,6 +97,7 @@ impl Run<'_> {
         provider: &Provider,
         app: &App,
         options: &ServerOptions,
+        source: Option<&Resource>,
     ) -> Result<Placement> {
         let (progress, key) = (&self.operation.progress, self.operation.report.id.as_str());
         if progress.is_uncertain {
@@ -109,7 +108,13 @@ impl Run<'_> {
                 self.require_removed(provider, id).await?;
                 servers::select_former(self.worker, provider, id).await?
             }
-            None => servers::select(self.worker, provider, app, options, key).await?,
+            None => match source {
+                Some(source) => {
+                    servers::select_for_copy(self.worker, provider, app, options, key, source)
+                        .await?
+                }
+                None => servers::select(self.worker, provider, app, options, key).await?,
+            },
         };
         self.operation.progress.server = placement.name().map(str::to_owned);
         Ok(placement)

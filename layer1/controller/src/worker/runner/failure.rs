@@ -24,7 +24,7 @@ pub(in crate::worker) enum Failure {
 }
 
 /// The pause after a step has failed, and has been repeated `attempts` times.
-pub(super) fn pause(attempts: u32) -> Duration {
+pub(in crate::worker) fn pause(attempts: u32) -> Duration {
     Duration::from_secs(1 << attempts.min(8)).min(MAX_PAUSE)
 }
 

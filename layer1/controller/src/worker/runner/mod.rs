@@ -16,7 +16,7 @@ use kit_ids::OperationId;
 use kit_pg::{Client, GenericClient};
 use tracing::Instrument as _;
 
-pub(super) use self::failure::{Failure, PATIENT_RETRIES, PERSISTENT_RETRIES, RETRIES};
+pub(super) use self::failure::{Failure, PATIENT_RETRIES, PERSISTENT_RETRIES, RETRIES, pause};
 pub(super) use self::messages::{add_message, message, truncated, warning};
 pub(super) use self::stage::{Cancel, Definition, Fields, Next, Operation, stage};
 use super::Worker;

@@ -1,9 +1,14 @@
 //! Moves between servers: what follows the database, what a failure leaves, and a worker that is killed at each step.
 
+mod new_servers;
+mod pauses;
+mod streams;
+mod undo;
+
 use controller_api::OperationKind::{Move, Rotate};
 use controller_api::OperationStatus::{Complete, Failed};
-use controller_api::{OperationRequest, Resource, resource_alias};
-use fixture::{Call, FakeProvider, TestCluster, Worker, eventually};
+use controller_api::{Operation, OperationRequest, Resource, resource_alias};
+use fixture::{Call, FakeProvider, Pause, TestCluster, Worker, eventually};
 use kit_http::ApiError;
 use serde_json::json;
 
@@ -21,6 +26,25 @@ fn writable(world: &World<'_>, servers: [&FakeProvider; 2]) -> [bool; 2] {
 fn data(world: &World<'_>, server: &FakeProvider) -> Option<Vec<u8>> {
     let mut all = server.databases().into_iter();
     all.find(|it| it.id == world.resource.external_id).map(|it| it.data)
+}
+
+/// The database is still on the shared server, and `target` has no copy.
+#[track_caller]
+fn assert_stayed(world: &World<'_>, target: &FakeProvider) {
+    assert_eq!(writable(world, [world.provider(), target]), [true, false]);
+    assert_eq!(data(world, target), None);
+}
+
+/// Holds a move at its lock, so that the calls of its rehearsal are over.
+async fn start_until_locked(
+    world: &World<'_>,
+    source: &FakeProvider,
+    request: &OperationRequest,
+) -> (Operation, Pause) {
+    let locked = source.pause_after(Call::Lock);
+    let started = world.start(&world.owner, request).await;
+    locked.reached().await;
+    (started, locked)
 }
 
 fn moved_url(world: &World<'_>) -> String {
@@ -179,13 +203,19 @@ async fn a_failed_move_changes_nothing() {
         assert_eq!(data(&world, &target), None, "{cause}");
         assert_eq!(world.snapshot().await, before, "{cause}");
     };
-    for (server, call) in [(source, Call::Lock), (source, Call::Dump), (&target, Call::Restore)] {
-        server.fail_next(call, ApiError::validation_plain("refused on purpose"));
-        check(world.start(&world.owner, &world.request(Move)).await, "on purpose").await;
+    let refusal = || ApiError::validation_plain("refused on purpose");
+    source.fail_next(Call::Lock, refusal());
+    check(world.start(&world.owner, &world.request(Move)).await, "on purpose").await;
+    for (server, call) in [(source, Call::Dump), (&target, Call::Restore)] {
+        let (started, locked) = start_until_locked(&world, source, &world.request(Move)).await;
+        server.fail_next(call, refusal());
+        drop(locked);
+        check(started, "on purpose").await;
     }
 
+    let (started, locked) = start_until_locked(&world, source, &world.request(Move)).await;
     let pause = target.pause_after(Call::Restore);
-    let started = world.start(&world.owner, &world.request(Move)).await;
+    drop(locked);
     pause.reached().await;
     assert_eq!(writable(&world, [source, &target]), [false, false]);
     let reset =
@@ -241,7 +271,12 @@ async fn invalid_moves_are_refused() {
     let redis = OperationRequest::for_resource(Move, "redis", &redis.field("id").parse().unwrap());
     let mut with_locale = world.request(Move);
     with_locale.options.locale = Some("C".to_owned());
+    let mut undo_to_version = OperationRequest { undo: true, ..world.request(Move) };
+    undo_to_version.options.version = Some("17".to_owned());
     for (app, request, cause) in [
+        (&world.owner, undo_to_version, "returns to the former one"),
+        (&world.owner, OperationRequest { max_pause: Some(0), ..world.request(Move) }, "at least"),
+        (&world.owner, OperationRequest { dry_run: true, ..world.request(Rotate) }, "not apply"),
         (&world.owner, redis, "only postgres, mysql and mongodb"),
         (&world.owner, with_locale, "keeps the database's locale"),
         (&world.owner, OperationRequest::new(Move, "postgres"), "is required"),
@@ -299,17 +334,24 @@ async fn a_worker_is_killed_around_each_call() {
     let target = cluster.team_server("default", "17").await;
     let source = cluster.provider("postgres");
     let calls = [
-        (&target.1, Call::Create),
-        (source, Call::Lock),
-        (&target.1, Call::Restore),
-        (source, Call::Checksum),
-        (&target.1, Call::Unlock),
-        (source, Call::Remove),
+        (&target.1, Call::Create, false),
+        (&target.1, Call::Restore, false),
+        (source, Call::Lock, false),
+        (&target.1, Call::Restore, true),
+        (source, Call::Checksum, true),
+        (&target.1, Call::Unlock, true),
+        (source, Call::Remove, true),
     ];
-    for (number, (server, call)) in calls.into_iter().enumerate() {
+    for (number, (server, call, is_after_lock)) in calls.into_iter().enumerate() {
         let world = World::with_jobs(&cluster, &format!("n{number}"), [0, 0]).await;
-        let pause = server.pause_after(call);
-        let started = world.start(&world.owner, &world.request(Move)).await;
+        let request = world.request(Move);
+        let (started, pause) = if is_after_lock {
+            let (started, _locked) = start_until_locked(&world, source, &request).await;
+            (started, server.pause_after(call))
+        } else {
+            let pause = server.pause_after(call);
+            (world.start(&world.owner, &request).await, pause)
+        };
         pause.reached().await;
         cluster.kill_worker().await;
         drop(pause);
@@ -333,8 +375,10 @@ async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
     config.collection = config.unreleased;
     config.lease = std::time::Duration::from_secs(3600);
     let _stale = Worker::start(config).await;
+    let (started, locked) =
+        start_until_locked(&world, world.provider(), &world.request(Move)).await;
     let dumping = world.provider().pause_after(Call::Dump);
-    let started = world.start(&world.owner, &world.request(Move)).await;
+    drop(locked);
     dumping.reached().await;
     cluster.start_worker().await;
     let done = world.follow(started).await;
@@ -353,6 +397,26 @@ async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
     })
     .await;
     assert_eq!(data(&world, &target).unwrap(), b"newer rows");
+}
+
+/// Version 0.5.0 has no rehearsal, so its moves continue with the stage `copy`.
+#[tokio::test]
+async fn a_move_of_0_5_0_continues_while_it_is_locked() {
+    let cluster = TestCluster::start().await;
+    cluster.turn_encryption_off().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let target = cluster.team_server("default", "17").await;
+    let (started, locked) =
+        start_until_locked(&world, world.provider(), &world.request(Move)).await;
+    cluster.kill_worker().await;
+    drop(locked);
+    let downgrade = "UPDATE operations SET report = report - 'progress' || '{\"messages\": []}', \
+        progress = progress #- '{moving,has_reported_losses}'";
+    cluster.sql(downgrade).await;
+    cluster.start_worker().await;
+    let done = world.follow(started).await;
+    assert!(done.status == Complete && !texts(&done).contains("Rehearsing"), "{done:?}");
+    assert_moved(&world, world.provider(), &target).await;
 }
 
 #[tokio::test]

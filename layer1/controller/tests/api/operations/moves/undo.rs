@@ -1,0 +1,133 @@
+//! The return to the old copy of a move.
+
+use controller_api::OperationKind::{Move, Rotate};
+use controller_api::OperationStatus::Complete;
+use controller_api::{OperationRequest, PurgeRequest, Resource};
+use fixture::{FakeProvider, TestCluster};
+
+use super::{World, data, texts, writable};
+use crate::stages::{Rounds, Tier};
+
+const OLD: &[u8] = b"3 rows (checksum a)";
+const NEW: &[u8] = b"5 rows (checksum b)";
+
+fn undo(world: &World<'_>) -> OperationRequest {
+    OperationRequest { undo: true, ..world.request(Move) }
+}
+
+fn upgrade(world: &World<'_>, version: &str) -> OperationRequest {
+    let mut request = world.request(Move);
+    request.options.version = Some(version.to_owned());
+    request
+}
+
+fn is_kept(world: &World<'_>, server: &FakeProvider) -> bool {
+    let id = &world.resource.external_id;
+    server.databases().iter().any(|it| it.id == *id && it.removed_at.is_some())
+}
+
+#[tokio::test]
+async fn an_undo_names_the_lost_writes_and_keeps_the_current_credentials() {
+    let cluster = TestCluster::start().await;
+    let mut world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let id = world.resource.external_id.clone();
+    let (old_name, old) = cluster.team_server("default", "17").await;
+    let (_, new) = cluster.team_server("default", "18").await;
+    let path = format!("/apps/{}/resources/{}", world.owner, world.resource.id.as_ref().unwrap());
+    let login = format!("{path}/read-only-login");
+    let reader = async || cluster.get(&format!("{path}/urls")).await.ok()["read_only"].clone();
+    world.provider().set_data(&id, OLD);
+    assert_eq!(world.run(&world.owner, &world.request(Move)).await.status, Complete);
+    assert_eq!(cluster.put(&login, "").await.status, 200);
+    assert_eq!(world.run(&world.owner, &upgrade(&world, "18")).await.status, Complete);
+    let preview = OperationRequest { dry_run: true, ..undo(&world) };
+    let done = world.run(&world.owner, &preview).await;
+    assert!(texts(&done).contains("no change since then"), "{done:?}");
+
+    new.set_data(&id, NEW);
+    assert_eq!(cluster.delete(&login).await.status, 200);
+    assert_eq!(cluster.put(&login, "").await.status, 200);
+    assert_eq!(world.run(&world.owner, &world.request(Rotate)).await.status, Complete);
+    let rotated: Resource = serde_json::from_value(cluster.get(&world.path()).await.ok()).unwrap();
+    let revoked = std::mem::replace(&mut world.resource, rotated).env["PGPASSWORD"].clone();
+    let current_reader = reader().await;
+    let lost = "these changes:\n  table data has 5 rows instead of 3";
+    let done = world.run(&world.owner, &preview).await;
+    assert!(done.status == Complete && texts(&done).contains(lost), "{done:?}");
+    assert!(is_kept(&world, &old) && writable(&world, [&old, &new]) == [false, true]);
+
+    let done = world.run(&world.owner, &undo(&world)).await;
+    assert!(done.status == Complete && texts(&done).contains(lost), "{done:?}");
+    assert_eq!(writable(&world, [&old, &new]), [true, false]);
+    assert!(!old.accepts(&id, &revoked) && is_kept(&world, &new));
+    assert_eq!(data(&world, &old).unwrap(), OLD);
+    assert_eq!(cluster.env(&world.owner).await["FLYNN_POSTGRES"], old_name);
+    assert_eq!(reader().await, current_reader);
+
+    // A second undo returns to the newer copy.
+    assert_eq!(cluster.delete(&login).await.status, 200);
+    let done = world.run(&world.owner, &undo(&world)).await;
+    assert!(done.status == Complete && texts(&done).contains("no change since then"), "{done:?}");
+    assert_eq!(writable(&world, [&old, &new]), [false, true]);
+    assert!(data(&world, &new).unwrap() == NEW && reader().await.is_null());
+    let done = world.run(&world.owner, &preview).await;
+    assert!(texts(&done).contains("no change since then"), "{done:?}");
+}
+
+#[tokio::test]
+async fn an_undo_is_refused_without_a_usable_old_copy() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let (old_name, old) = cluster.team_server("default", "17").await;
+    let (_, new) = cluster.team_server("default", "18").await;
+    let refuse = async |request: OperationRequest, cause: &str| {
+        let done = world.run(&world.owner, &request).await;
+        assert!(done.error.as_ref().is_some_and(|it| it.contains(cause)), "{done:?}");
+        assert!(!texts(&done).contains("Locking"), "{done:?}");
+    };
+    refuse(undo(&world), "never moved").await;
+    for version in ["17", "18"] {
+        assert_eq!(world.run(&world.owner, &upgrade(&world, version)).await.status, Complete);
+    }
+    refuse(OperationRequest { dry_run: true, ..upgrade(&world, "17") }, "would replace").await;
+    cluster.post("/teams", r#"{"name": "blue"}"#).await.ok();
+    cluster.sql("UPDATE apps SET team = 'blue' WHERE name = 'a-owner'").await;
+    refuse(undo(&world), "a server of another team").await;
+    cluster.sql("UPDATE apps SET team = 'default' WHERE name = 'a-owner'").await;
+    assert!(is_kept(&world, &old));
+
+    // Version 0.5.0 has stored no checksums.
+    cluster.sql("UPDATE resources SET former_servers = former_servers #- '{0,checksums}'").await;
+    let done = world.run(&world.owner, &OperationRequest { dry_run: true, ..undo(&world) }).await;
+    assert!(done.status == Complete && texts(&done).contains("stored no checksums"), "{done:?}");
+
+    let purge = PurgeRequest { id: world.resource.external_id.clone(), server: Some(old_name) };
+    cluster.api().purge_copy("postgres", &purge).await.unwrap();
+    refuse(undo(&world), "no longer keeps the old copy").await;
+    assert_eq!(writable(&world, [&old, &new]), [false, true]);
+}
+
+#[tokio::test]
+async fn every_stage_is_interrupted() {
+    let cluster = TestCluster::start().await;
+    let (_, new) = cluster.team_server("default", "17").await;
+    let old = cluster.provider("postgres");
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let mut rounds = Rounds::start(&cluster, "operations", Tier::Stages).await.without_updates();
+    let mut is_moved = false;
+    while let Some(round) = rounds.next() {
+        if !is_moved {
+            let done = world.run(&world.owner, &world.request(Move)).await;
+            assert_eq!(done.status, Complete, "{done:?}");
+        }
+        let start = async || world.start(&world.owner, &undo(&world)).await.id;
+        let outcome = rounds.run(&round, start).await;
+        is_moved = outcome.is_canceled;
+        assert_eq!(outcome.error.is_some(), is_moved, "{round:?}: {outcome:?}");
+        assert_eq!(writable(&world, [old, &new]), [!is_moved, is_moved], "{round:?}");
+        assert!(is_kept(&world, if is_moved { old } else { &new }), "{round:?}");
+        if !is_moved {
+            world.assert_apps_connect().await;
+        }
+    }
+}
