@@ -29,7 +29,7 @@ pub(super) async fn run(db: Selection<'_>, json: bool, context: &mut Context<'_>
     if json {
         return context.json(&info);
     }
-    let ResourceInfo { usage, variables, shared_with, servers, .. } = info;
+    let ResourceInfo { usage, variables, shared_with, servers, team_server, .. } = info;
     let is_unknown = usage.version.is_empty() && usage.bytes == 0;
     let backup = usage.backed_up_at.map(age);
     let rows = [
@@ -42,9 +42,11 @@ pub(super) async fn run(db: Selection<'_>, json: bool, context: &mut Context<'_>
         ("Last Backup:", backup.unwrap_or_else(|| "never".to_owned())),
         ("Shared With:", shared_with.join(", ")),
     ];
+    let disk = team_server.filter(|_| context.is_terminal());
+    let disk = disk.map(|server| ("Server Disk:", super::space::describe(&server)));
+    let problem = usage.problem.map(|problem| ("Problem:", problem));
     let mut table = Table::new();
-    for (label, value) in rows.into_iter().chain(usage.problem.map(|problem| ("Problem:", problem)))
-    {
+    for (label, value) in rows.into_iter().chain(disk).chain(problem) {
         table.row([label, if value.is_empty() { "-" } else { &value }]);
     }
     context.print(&format!("=== {} database of {app}\n{}", db.engine.title, table.render()))

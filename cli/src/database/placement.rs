@@ -30,19 +30,32 @@ pub(crate) struct Size {
     /// Size of each replica's volume, such as 20GB
     #[arg(long, value_name = "size", value_parser = parse_size)]
     pub(crate) disk: Option<u64>,
+    /// Grow the volumes before they fill, which a new server does unless --disk is given
+    #[arg(long, conflicts_with = "no_grow")]
+    grow: bool,
+    /// Keep the size of the volumes
+    #[arg(long)]
+    no_grow: bool,
     /// Number of replicas including the primary: 1 or 3
     #[arg(long, value_name = "count")]
     pub(crate) replicas: Option<u32>,
 }
 
+impl Size {
+    pub(crate) fn grow(&self) -> Option<bool> {
+        (self.grow || self.no_grow).then_some(self.grow)
+    }
+}
+
 impl Placement {
     pub(crate) async fn resolve(self, context: &Context<'_>) -> Result<ServerOptions> {
         let Self { dedicated, mut server, version, size } = self;
-        let Size { memory, disk, replicas } = size;
+        let grow = size.grow();
+        let Size { memory, disk, replicas, .. } = size;
         if let Some(name) = &mut server {
             *name = server_names::resolve(&context.controller()?, name).await?;
         }
-        Ok(ServerOptions { dedicated, server, version, memory, disk, replicas, locale: None })
+        Ok(ServerOptions { dedicated, server, version, memory, disk, grow, replicas, locale: None })
     }
 }
 

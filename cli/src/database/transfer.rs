@@ -78,6 +78,18 @@ pub(crate) async fn dump(
 pub(crate) struct Input {
     chunks: BoxStream<'static, io::Result<Bytes>>,
     length: Option<u64>,
+    /// The bytes of a redirected file or a directory, which may differ from those that are sent.
+    estimate: Option<u64>,
+}
+
+/// The size of a file, or of the files of a dump's directory, down to `depth` levels.
+fn size_of_dump(path: &Path, depth: u32) -> u64 {
+    let Ok(metadata) = std::fs::metadata(path) else { return 0 };
+    if !metadata.is_dir() || depth == 0 {
+        return if metadata.is_file() { metadata.len() } else { 0 };
+    }
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    entries.map(|entry| size_of_dump(&entry.path(), depth - 1)).sum()
 }
 
 impl Input {
@@ -89,12 +101,14 @@ impl Input {
                     .hint("use --file or redirect the input"));
             }
             let chunks = ReaderStream::with_capacity(tokio::io::stdin(), CHUNK_SIZE).boxed();
-            return Ok(Self { chunks, length: None });
+            let estimate = Some(size_of_dump(Path::new("/dev/stdin"), 0)).filter(|size| *size > 0);
+            return Ok(Self { chunks, length: None, estimate });
         };
         let failed = || Error::io(format!("cannot read {}", name.display()));
         let path = context.environment.directory.join(&name);
         if path.join("toc.dat").is_file() || has_collections(&path, 1) {
-            return Ok(Self { chunks: pack(path), length: None });
+            let estimate = Some(size_of_dump(&path, 2));
+            return Ok(Self { chunks: pack(path), length: None, estimate });
         }
         let file = tokio::fs::File::open(path).await.map_err(failed())?;
         let metadata = file.metadata().await.map_err(failed())?;
@@ -103,7 +117,7 @@ impl Input {
                 .hint("a dump is one file, or the directory that pg_dump or mongodump wrote"));
         }
         let chunks = ReaderStream::with_capacity(file, CHUNK_SIZE).boxed();
-        Ok(Self { chunks, length: metadata.is_file().then_some(metadata.len()) })
+        Ok(Self { chunks, length: metadata.is_file().then_some(metadata.len()), estimate: None })
     }
 
     fn into_body(
@@ -164,13 +178,13 @@ pub(crate) async fn restore(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let progress = Progress::new(quiet);
+    let size = input.length.or(input.estimate);
     let body = input.into_body(&progress);
-    if provider != super::POSTGRES.provider {
-        let started = controller.load_resource(provider, id, |request| request.body_stream(body));
+    let clean = (provider == super::POSTGRES.provider).then_some(clean);
+    let started = controller.load_dump(provider, id, clean, size, |it| it.body_stream(body));
+    if clean.is_none() {
         return finish(started, &progress, context).await.map_err(not_restored);
     }
-    let started =
-        controller.load_resource_in_place(provider, id, clean, |request| request.body_stream(body));
     finish(started, &progress, context).await.map_err(|error| {
         if let Error::Controller(error) = &error
             && error.is_not_found()

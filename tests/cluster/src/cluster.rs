@@ -33,6 +33,17 @@ where
     });
 }
 
+/// [`on_cluster`] with disks of `size`, in the syntax of truncate(1).
+pub fn on_cluster_with_disk_size<F, T>(prefix: &str, count: usize, size: &str, test: F)
+where
+    F: FnOnce(Cluster) -> T + Send,
+    T: Future<Output = anyhow::Result<()>>,
+{
+    let bootstrap =
+        async |network, nodes| test(Cluster::bootstrap(prefix, network, nodes, &[]).await?).await;
+    on_network(|network| network, prefix, count, size, bootstrap);
+}
+
 /// [`on_cluster`] with hosts that have wireguard-go. Encryption is off at first.
 pub fn on_wireguard_cluster<F, T>(prefix: &str, count: usize, test: F)
 where
@@ -78,7 +89,7 @@ where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    on_network(|network| network, prefix, count, test);
+    on_network(|network| network, prefix, count, DISK, test);
 }
 
 /// [`on_peered_hosts`] with hosts that have wireguard-go.
@@ -87,17 +98,19 @@ where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
-    on_network(Hosts::with_wireguard_go, prefix, count, test);
+    on_network(Hosts::with_wireguard_go, prefix, count, DISK, test);
 }
 
-fn on_network<F, T>(configure: fn(Hosts) -> Hosts, prefix: &str, count: usize, test: F)
+fn on_network<F, T>(configure: fn(Hosts) -> Hosts, prefix: &str, count: usize, disk: &str, test: F)
 where
     F: FnOnce(Hosts, Vec<Node>) -> T + Send,
     T: Future<Output = anyhow::Result<()>>,
 {
     let network = configure(Hosts::in_sandbox().expect("a sandbox"));
     let hosts: Vec<_> = (1..=count)
-        .map(|number| Arc::new(new_host(&network, &format!("{prefix}{number}")).expect("a host")))
+        .map(|number| {
+            Arc::new(new_host(&network, &format!("{prefix}{number}"), disk).expect("a host"))
+        })
         .collect();
     let run = || {
         let first = hosts[0].id.clone();
@@ -116,9 +129,9 @@ where
     propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
 }
 
-fn new_host(network: &Hosts, id: &str) -> anyhow::Result<Host> {
+fn new_host(network: &Hosts, id: &str, disk: &str) -> anyhow::Result<Host> {
     let host = network.add(id)?;
-    host.bound_disk(DISK)?;
+    host.bound_disk(disk)?;
     Ok(host)
 }
 
@@ -198,7 +211,7 @@ impl Cluster {
     /// An empty machine whose name ends with this number.
     pub fn machine(&self, number: usize) -> anyhow::Result<Node> {
         let id = format!("{}{number}", self.prefix);
-        Node::remote(Arc::new(new_host(&self.network, &id)?))
+        Node::remote(Arc::new(new_host(&self.network, &id, DISK)?))
     }
 
     /// The host at `index`, counted from 0.

@@ -13,8 +13,8 @@ mod released;
 pub mod several;
 
 pub use cluster::{
-    Cluster, on_cluster, on_peered_hosts, on_prepared_cluster, on_restored_cluster,
-    on_wireguard_cluster, on_wireguard_hosts,
+    Cluster, on_cluster, on_cluster_with_disk_size, on_peered_hosts, on_prepared_cluster,
+    on_restored_cluster, on_wireguard_cluster, on_wireguard_hosts,
 };
 pub use counts::Counts;
 pub use history::History;

@@ -5,11 +5,12 @@ use std::time::Duration;
 use controller_api::{ClientError, TeamServer, TeamServerChange};
 use kit_units::Bytes;
 
-use crate::commands::team::confirms_destruction;
 use crate::context::Context;
 use crate::database::placement::Size;
 use crate::database::server_names::{self, readable_name};
+use crate::database::space;
 use crate::error::{Error, Result};
+use crate::prompt::confirms_destruction;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -31,31 +32,63 @@ fn failed(error: ClientError) -> Error {
 /// `flynn resource servers`
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let servers = context.controller()?.team_servers().await.map_err(failed)?;
-    let header =
-        ["NAME", "TEAM", "PROVIDER", "VERSION", "KIND", "MEMORY", "DISK", "REPLICAS", "DATABASES"];
-    let is_terminal = context.is_terminal();
-    context.list(json, servers.clone(), header, |server| {
-        let size = |bytes| if bytes == 0 { String::new() } else { Bytes(bytes).to_string() };
+    let size = |bytes| if bytes == 0 { String::new() } else { Bytes(bytes).to_string() };
+    let row = |server: &TeamServer| {
         [
-            if is_terminal { readable_name(&server, &servers) } else { server.name },
-            server.team,
-            server.provider,
-            server.version,
+            server.name.clone(),
+            server.team.clone(),
+            server.provider.clone(),
+            server.version.clone(),
             server.kind.to_string(),
             size(server.memory),
             size(server.disk),
             server.replicas.to_string(),
             server.resources.len().to_string(),
         ]
+    };
+    if !context.is_terminal() {
+        let header = [
+            "NAME",
+            "TEAM",
+            "PROVIDER",
+            "VERSION",
+            "KIND",
+            "MEMORY",
+            "DISK",
+            "REPLICAS",
+            "DATABASES",
+        ];
+        return context.list(json, &servers, header, row);
+    }
+    let header = [
+        "NAME",
+        "TEAM",
+        "PROVIDER",
+        "VERSION",
+        "KIND",
+        "MEMORY",
+        "DISK",
+        "USED",
+        "FREE",
+        "GROWS TO",
+        "REPLICAS",
+        "DATABASES",
+    ];
+    context.list(json, &servers, header, |server| {
+        let [_, team, provider, version, kind, memory, disk, replicas, databases] = row(server);
+        let name = readable_name(server, &servers);
+        let [used, free, max] = space::columns(server);
+        [name, team, provider, version, kind, memory, disk, used, free, max, replicas, databases]
     })
 }
 
 /// `flynn resource resize`
 pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) -> Result<()> {
-    let Size { memory, disk, replicas } = size;
-    let change = TeamServerChange { memory, disk, replicas };
+    let Size { memory, disk, replicas, .. } = size;
+    let change = TeamServerChange { memory, disk, grow: size.grow(), replicas };
     if change == TeamServerChange::default() {
-        return Err(Error::msg("nothing to change").hint("use --memory, --disk or --replicas"));
+        return Err(Error::msg("nothing to change")
+            .hint("use --memory, --disk, --grow, --no-grow or --replicas"));
     }
     let controller = context.controller()?;
     let app = server_names::resolve(&controller, name).await?;
@@ -68,11 +101,18 @@ pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) ->
         server = controller.team_server(&app).await.map_err(failed)?;
     }
     let TeamServer { memory, disk, replicas, .. } = server;
-    if change.memory.is_some_and(|it| it != memory) || change.disk.is_some_and(|it| it != disk) {
-        return Err(Error::msg(format!("{name} could not be restarted, and keeps its settings"))
+    let lacks_space = server.space.is_some_and(|space| space.is_growing);
+    if change.memory.is_some_and(|it| it != memory)
+        || change.disk.is_some_and(|it| it > disk || lacks_space)
+    {
+        return Err(Error::msg(format!("{name} could not be restarted with its new size"))
             .hint(format!("a cluster admin can see the cause with `flynn -a {app} deployment`")));
     }
-    context.stderr(format!("Resized {name} (memory: {}, replicas: {replicas}).", Bytes(memory)))
+    let growth = if server.grows { "grows automatically" } else { "fixed" };
+    let disk =
+        if disk == 0 { String::new() } else { format!("disk: {} ({growth}), ", Bytes(disk)) };
+    context
+        .stderr(format!("Resized {name} (memory: {}, {disk}replicas: {replicas}).", Bytes(memory)))
 }
 
 /// `flynn resource servers remove`
@@ -81,7 +121,7 @@ pub(super) async fn remove(name: &str, yes: bool, context: &mut Context<'_>) -> 
     let app = server_names::resolve(&controller, name).await?;
     controller.team_server(&app).await.map_err(failed)?;
     let question = format!(
-        "The removed databases on {name} can then no longer be restored. Are you sure you want to remove the server?"
+        "The removed and moved databases on {name} can then no longer be restored, not even from its continuous backup. Are you sure you want to remove the server?"
     );
     if !yes && !context.confirm(&question)? {
         return Ok(());

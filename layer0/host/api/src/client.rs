@@ -207,6 +207,11 @@ impl HostClient {
         self.http.delete(&format!("/storage/volumes/{id}")).await
     }
 
+    /// Hosts of 0.5.0 respond with "not found".
+    pub async fn storage_space(&self) -> Result<crate::StorageSpace, ClientError> {
+        self.http.get_json("/storage/space").await
+    }
+
     /// Grows a volume that has a size. The call can be repeated.
     pub async fn resize_volume(
         &self,

@@ -107,8 +107,8 @@ pub use teams::{DEFAULT_TEAM, INSTANCE_TEAM, JobOwner, META_TEAM};
 pub use timestamp::Timestamp;
 pub use usage::{HostUsage, JobUsage};
 pub use volume::{
-    ProviderSpec, VOLUME_KEPT_FREE, VolumeEvent, VolumeEventKind, VolumeInfo, VolumeResize,
-    VolumeResized,
+    ProviderSpec, StorageSpace, VOLUME_KEPT_FREE, VolumeEvent, VolumeEventKind, VolumeInfo,
+    VolumeResize, VolumeResized, VolumeSpace,
 };
 pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};
 pub use volume_move::{MovedVolume, VolumeCopy, VolumeCopyProgress, VolumeMove, VolumeMoveState};

@@ -6,8 +6,8 @@ use kit_http::null_as_default;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
 use crate::omit::empty;
+use crate::{Space, Timestamp};
 
 /// The bytes of a host's disk that volumes with a size cannot reserve.
 pub const VOLUME_KEPT_FREE: u64 = 1 << 30;
@@ -47,6 +47,28 @@ pub struct VolumeResized {
     pub size: u64,
     /// The space is reserved, but only the next job that starts with the volume can use it.
     pub needs_restart: bool,
+}
+
+/// The response to `GET /storage/space`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StorageSpace {
+    /// The file system that holds the volumes.
+    pub disk: Space,
+    /// Whether volumes grow while they are in use. Otherwise a resize needs a restart, and the space for a copy.
+    pub grows_online: bool,
+    /// The mounted volumes that have a size, by ID.
+    pub volumes: BTreeMap<String, VolumeSpace>,
+}
+
+/// The space of a mounted volume, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct VolumeSpace {
+    pub size: u64,
+    /// The size that its job has. It is less than `size` while a resize waits for the next job.
+    pub mounted_size: u64,
+    pub file_system: Space,
 }
 
 /// Something happened to a volume.

@@ -86,6 +86,7 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/attach", post(attach::attach))
         .route("/storage/providers", post(volumes::add_provider))
         .route("/storage/providers/{provider}/volumes", post(volumes::create))
+        .route("/storage/space", get(volumes::space))
         .route("/storage/volumes", get(volumes::list))
         .route("/storage/volumes/{id}", get(volumes::get).delete(volumes::destroy))
         .route("/storage/volumes/{id}/files", get(volume_files::export).put(volume_files::import))

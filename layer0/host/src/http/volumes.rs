@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use host_api::{ProviderSpec, Timestamp, VolumeInfo, VolumeResize, VolumeResized};
+use host_api::{ProviderSpec, StorageSpace, Timestamp, VolumeInfo, VolumeResize, VolumeResized};
 use http::HeaderMap;
 use kit_http::{ApiError, Json, wants_sse};
 use kit_ids::JobId;
@@ -19,6 +19,10 @@ pub(super) async fn list(State(host): State<Arc<Host>>, headers: HeaderMap) -> R
         return event_stream(host.volumes.events(), |_| true);
     }
     Json(host.volumes.list().await).into_response()
+}
+
+pub(super) async fn space(State(host): State<Arc<Host>>) -> Result<Json<StorageSpace>, ApiError> {
+    host.volumes.space().await.map(Json).map_err(volume_error)
 }
 
 pub(super) async fn get(

@@ -141,10 +141,14 @@ impl Disk {
 
     /// Mounts it, unless it is mounted: after a start of the machine no disk is.
     pub(super) fn mount(&self) -> io::Result<()> {
-        if fs::metadata(&self.mount_point)?.dev() != fs::metadata(&self.image)?.dev() {
+        if self.is_mounted()? {
             return Ok(());
         }
         mount_file(&self.image, &self.mount_point, FileSystem::Ext4)
+    }
+
+    pub(super) fn is_mounted(&self) -> io::Result<bool> {
+        Ok(fs::metadata(&self.mount_point)?.dev() != fs::metadata(&self.image)?.dev())
     }
 
     /// Unmounts it; a job that still ends keeps its own mount until then.

@@ -4,19 +4,54 @@
 //! A daemon without it reserves a second image instead, and before the volume's next job starts, it grows a copy
 //! there and renames it. Growing the only image offline would not survive a power cut.
 
-use host_api::{VolumeInfo, VolumeResized};
+use std::io;
+use std::path::Path;
+
+use host_api::{Space, StorageSpace, VolumeInfo, VolumeResized, VolumeSpace};
 use kit_units::Bytes;
 use rustix::thread::{CapabilitySet, capabilities};
 
 use super::disk::Disk;
 use super::{VolumeError, Volumes, with_disk};
+use crate::disk_reserve;
 use crate::store::VOLUMES;
+
+fn grows_online() -> io::Result<bool> {
+    Ok(capabilities(None)?.effective.contains(CapabilitySet::SYS_RESOURCE))
+}
+
+fn space_of(path: &Path) -> Option<Space> {
+    disk_reserve::space(path).map(|(free, total)| Space { total, free })
+}
+
+/// `None` unless the volume's disk is mounted.
+fn measure(disk: &Disk, size: u64) -> Option<VolumeSpace> {
+    let mounted_size = if disk.has_copy() { disk.size().ok()?.min(size) } else { size };
+    let file_system = space_of(disk.mount_point())?;
+    // The end of a resize unmounts the disk for a moment, and the host's disk is larger than any volume.
+    let is_own = disk.is_mounted().ok()? && file_system.total <= disk.size().ok()?;
+    is_own.then_some(VolumeSpace { size, mounted_size, file_system })
+}
 
 impl Volumes {
     /// Grows a volume to `size` bytes. Repeating the call completes an interrupted one.
     pub(crate) async fn resize(&self, id: &str, size: u64) -> Result<VolumeResized, VolumeError> {
-        let allowed = capabilities(None).map_err(std::io::Error::from)?.effective;
-        self.grow(id, size, allowed.contains(CapabilitySet::SYS_RESOURCE)).await
+        self.grow(id, size, grows_online()?).await
+    }
+
+    /// What the controller needs to grow volumes before they fill. It reads no files, so it can be polled.
+    pub(crate) async fn space(&self) -> Result<StorageSpace, VolumeError> {
+        let sized = self.list().await.into_iter().filter(|info| info.size > 0);
+        let dir = self.dir.clone();
+        let measured = tokio::task::spawn_blocking(move || {
+            let volumes = sized.filter_map(|info| {
+                let space = measure(&Disk::of(&dir.join(&info.id)), info.size)?;
+                Some((info.id, space))
+            });
+            let disk = space_of(&dir).unwrap_or_default();
+            Ok(StorageSpace { disk, grows_online: grows_online()?, volumes: volumes.collect() })
+        });
+        measured.await.map_err(io::Error::other)?
     }
 
     async fn grow(&self, id: &str, size: u64, online: bool) -> Result<VolumeResized, VolumeError> {
@@ -71,7 +106,8 @@ impl Volumes {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::Path;
+    use std::io::Write as _;
+    use std::sync::mpsc;
 
     use host_api::Timestamp;
 
@@ -147,6 +183,82 @@ mod tests {
         let volumes = Volumes::open(volumes.dir, store).unwrap();
         assert_eq!(volumes.get("v").await.unwrap().size, 48 * MB);
         assert_eq!(files(&volumes).await, [("kept".into(), 4), ("large".into(), 20 * MB)]);
+        volumes.destroy("v").await.unwrap();
+    }
+
+    /// Appends distinct blocks, and acknowledges each one after its fsync. It continues
+    /// until the receiver is dropped, so that it writes while the volume grows.
+    fn keep_writing(path: &Path, acknowledged: &mpsc::Sender<usize>) -> io::Result<usize> {
+        let mut file = fs::File::create(path)?;
+        for number in 0.. {
+            file.write_all(&block(number))?;
+            file.sync_all()?;
+            if acknowledged.send(number + 1).is_err() {
+                return Ok(number + 1);
+            }
+            // The first size lasts for 30 seconds at this rate.
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+        unreachable!("the volume is finite")
+    }
+
+    fn block(number: usize) -> Vec<u8> {
+        (0..4096_u32)
+            .flat_map(|at| (at ^ (number as u32).wrapping_mul(0x9e37_79b9)).to_le_bytes())
+            .collect()
+    }
+
+    /// Online, the new space is available at once. Otherwise the writer must not notice the reservation.
+    #[tokio::test]
+    async fn a_volume_grows_under_a_writer() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = create(dir.path(), &Store::open(dir.path()).unwrap(), 64 * MB).await;
+        let path = volumes.path_for("v", (0, 0)).await.unwrap().unwrap().join("log");
+        let (sender, acknowledged) = mpsc::channel();
+        let writer = std::thread::spawn({
+            let path = path.clone();
+            move || keep_writing(&path, &sender)
+        });
+        let write_some = || {
+            acknowledged.try_iter().for_each(drop);
+            acknowledged.iter().nth(3).expect("a write has failed");
+        };
+        let is_online = volumes.space().await.unwrap().grows_online;
+        if !is_online {
+            let line = b"unsupported: a_volume_grows_under_a_writer: online growth needs CAP_SYS_RESOURCE\n";
+            io::stdout().write_all(line).unwrap();
+        }
+        for size in [128 * MB, 200 * MB, 320 * MB] {
+            write_some();
+            assert_eq!(volumes.resize("v", size).await.unwrap().needs_restart, !is_online);
+            let space = volumes.space().await.unwrap().volumes["v"];
+            let mounted_size = if is_online { size } else { 64 * MB };
+            assert_eq!((space.size, space.mounted_size), (size, mounted_size));
+            assert!((mounted_size / 4 * 3..mounted_size).contains(&space.file_system.total));
+        }
+        write_some();
+        if is_online {
+            write(&volumes, "large", 100 * MB).await.unwrap();
+            write_some();
+        }
+        drop(acknowledged);
+        let count = writer.join().unwrap().unwrap();
+
+        // The data is read from the image, and not from the cache of the former mount.
+        let disk = Disk::of(&volumes.dir.join("v"));
+        disk.flush_and_unmount().unwrap();
+        assert_eq!(volumes.space().await.unwrap().volumes.len(), 0);
+        let mut check = std::process::Command::new("e2fsck");
+        let checked =
+            check.args(["-f", "-n"]).arg(volumes.dir.join("v/disk.img")).output().unwrap();
+        let report = String::from_utf8_lossy(&checked.stdout);
+        // A volume has no lost+found, which is the only question that e2fsck may have.
+        assert!(report.contains("Pass 5") && report.matches("? no").count() <= 1, "{report}");
+        volumes.finish_resize("v", async { false }).await.unwrap();
+        volumes.path_for("v", (0, 0)).await.unwrap();
+        assert!(fs::read(&path).unwrap() == Vec::from_iter((0..count).flat_map(block)));
+        let space = volumes.space().await.unwrap().volumes["v"];
+        assert!(space.mounted_size == 320 * MB && space.file_system.total > 240 * MB, "{space:?}");
         volumes.destroy("v").await.unwrap();
     }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
-use kit_units::Bytes;
+pub use appliance_api::disk::{reserve, usable};
 
 /// The free space of a disk, compared with its reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,20 +29,20 @@ impl Space {
     }
 }
 
-/// The bytes that can be written while the space stays [`Space::Enough`].
-pub fn usable(free: u64, size: u64) -> u64 {
-    free.saturating_sub(reserve(size) + reserve(size) / 4)
+/// The bytes that have to be freed before the space is [`Space::Enough`].
+pub fn missing(free: u64, size: u64) -> u64 {
+    (reserve(size) + reserve(size) / 4 + 1).saturating_sub(free)
+}
+
+/// Whether a volume has grown so much that the limits which follow its size are set again.
+pub fn has_grown(before: u64, now: u64) -> bool {
+    now > before.saturating_add(before / 16)
 }
 
 /// The available and the total bytes of the file system of `path`.
 pub fn free_and_size(path: &Path) -> std::io::Result<(u64, u64)> {
     let disk = rustix::fs::statvfs(path)?;
     Ok((disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize))
-}
-
-/// The bytes that are kept free on a disk of this size.
-pub fn reserve(size: u64) -> u64 {
-    (size / 20).clamp(Bytes::mib(512).0, Bytes::gib(4).0)
 }
 
 /// The bytes that removing `path` would free. Files that cannot be read count as empty.

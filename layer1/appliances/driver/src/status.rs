@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::disk;
 use crate::driver::Asked;
 use crate::engine::{Position, Report};
+use crate::oom::OomKills;
 use crate::server::Condition;
 use crate::state::Instances;
 
@@ -53,6 +54,7 @@ pub(crate) struct Api {
     /// See [`Engine::COMMAND`](crate::Engine::COMMAND).
     pub command: &'static str,
     pub volume: PathBuf,
+    pub oom_kills: OomKills,
 }
 
 pub(crate) fn serve(
@@ -78,13 +80,15 @@ pub(crate) fn serve(
 }
 
 async fn status(State(api): State<Api>) -> Json<StatusBody> {
-    Json(status_body(api.snapshot.borrow().clone(), api.command))
+    let mut body = status_body(api.snapshot.borrow().clone(), api.command);
+    body.database.oom_kill_age = api.oom_kills.seconds_ago();
+    Json(body)
 }
 
 async fn space(State(api): State<Api>) -> Result<Json<DiskSpace>, ApiError> {
     let (free, size) =
         disk::free_and_size(&api.volume).map_err(|error| ApiError::internal(&error))?;
-    Ok(Json(DiskSpace { usable: disk::usable(free, size) }))
+    Ok(Json(DiskSpace { usable: disk::usable(free, size), missing: disk::missing(free, size) }))
 }
 
 /// Stops the server and answers after its end.
@@ -161,6 +165,8 @@ fn status_body(snapshot: Snapshot, command: &str) -> StatusBody {
         has_data: view.is_some().then_some(condition.has_data),
         version,
         newer_version: String::new(),
+        settings: report.as_ref().map(|_| condition.settings).unwrap_or_default(),
+        oom_kill_age: None,
         user_exists: report.as_ref().is_some_and(|report| report.has_account),
         read_write: report.as_ref().is_some_and(|report| report.is_writable),
     };

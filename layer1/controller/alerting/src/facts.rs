@@ -26,6 +26,34 @@ pub struct Facts {
     /// The names of the teams' servers whose continuous backup or last drill has an error.
     pub failing_server_backups: Vec<String>,
     pub bad_runs: Option<Vec<BadRun>>,
+    /// The app of each team's server, with its space if that is known.
+    pub server_spaces: Option<Vec<(App, Option<ServerSpace>)>>,
+    pub databases: Option<Vec<Database>>,
+}
+
+/// The disk space of a team's server, in bytes.
+#[derive(Clone, Debug)]
+pub struct ServerSpace {
+    pub used: u64,
+    /// What can be written unless it grows.
+    pub usable: u64,
+    /// What `used` can reach, including growth.
+    pub max_used: u64,
+    /// Why it cannot reach more, and the command that changes that.
+    pub limit: String,
+    pub command: String,
+}
+
+/// A database, with one of the apps that use it.
+#[derive(Clone, Debug)]
+pub struct Database {
+    pub app: App,
+    pub id: String,
+    pub provider: String,
+    /// The arguments of `flynn` that show it.
+    pub command: String,
+    /// What it reports; `None` if it does not respond.
+    pub problem: Option<Option<String>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -21,10 +21,12 @@ pub enum Kind {
     ScheduleFailed,
     ScheduleMissed,
     ComponentFailing,
+    DatabaseSpace,
+    DatabaseProblem,
 }
 
 impl Kind {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 17] = [
         Self::CrashLoop,
         Self::OutOfMemory,
         Self::Unhealthy,
@@ -40,6 +42,8 @@ impl Kind {
         Self::ScheduleFailed,
         Self::ScheduleMissed,
         Self::ComponentFailing,
+        Self::DatabaseSpace,
+        Self::DatabaseProblem,
     ];
 
     /// The name in the database and in webhooks.
@@ -60,6 +64,8 @@ impl Kind {
             Self::ScheduleFailed => "schedule-failed",
             Self::ScheduleMissed => "schedule-missed",
             Self::ComponentFailing => "component-failing",
+            Self::DatabaseSpace => "database-space",
+            Self::DatabaseProblem => "database-problem",
         }
     }
 
@@ -86,6 +92,8 @@ impl Kind {
             Self::ScheduleFailed => "a later run succeeded, or the schedule was paused or removed",
             Self::ScheduleMissed => "a later run started, or the schedule was paused or removed",
             Self::ComponentFailing => "the component works again",
+            Self::DatabaseSpace => "the server has free space again, or can grow",
+            Self::DatabaseProblem => "the database works normally again, or was removed",
         }
     }
 
@@ -100,7 +108,9 @@ impl Kind {
             | Self::CertificateExpiring
             | Self::ScheduleFailed
             | Self::ScheduleMissed
+            | Self::DatabaseSpace
             | Self::Failover => (Duration::ZERO, Duration::ZERO),
+            Self::DatabaseProblem => (Duration::ZERO, 5 * MINUTE),
             Self::PushNotBuilt => (MINUTE, Duration::ZERO),
             Self::ErrorRate => (Duration::ZERO, 5 * MINUTE),
             Self::HostLost | Self::ComponentFailing => (MINUTE, MINUTE),

@@ -12,6 +12,7 @@ use crate::facts::{
 use crate::state::Reading::{self, Bad, Good, Marginal, Unknown};
 use crate::{Key, Kind, Problem, Readings};
 
+pub(crate) mod databases;
 #[cfg(test)]
 mod tests;
 
@@ -118,6 +119,13 @@ pub fn evaluate(facts: &Facts, now: Wall) -> Readings {
             readings.add(Kind::BackupFailed, Some(server), &server.name, server_backup(server));
         }
         readings.address_to_team(server);
+    }
+    for (server, space) in readings.source(&facts.server_spaces, &[Kind::DatabaseSpace]) {
+        let reading = space.as_ref().map_or(Unknown, |it| databases::space(&server.name, it));
+        readings.add(Kind::DatabaseSpace, Some(server), &server.name, reading);
+    }
+    for it in readings.source(&facts.databases, &[Kind::DatabaseProblem]) {
+        readings.add(Kind::DatabaseProblem, Some(&it.app), &it.id, databases::database(it));
     }
     readings
 }

@@ -66,6 +66,8 @@ pub struct ResourceInfo {
     /// The names of the other apps that it is attached to, or whose variables contain its password.
     pub shared_with: Vec<String>,
     pub servers: Vec<DatabaseServer>,
+    /// The team's server that has the database, with its disk space. Null on a shared server, and for Redis.
+    pub team_server: Option<crate::TeamServer>,
 }
 
 /// The URLs of a database. Each contains a password.

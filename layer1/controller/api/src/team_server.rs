@@ -18,6 +18,10 @@ pub const META_DATABASE_PROVIDER: &str = "flynn-database-provider";
 pub const META_DATABASE_VERSION: &str = "flynn-database-version";
 /// Metadata of a team's server: the number of replicas that somebody chose. Without it, they follow the hosts.
 pub const META_DATABASE_REPLICAS: &str = "flynn-database-replicas";
+/// Metadata of a team's server that was resized: the size of its volumes in bytes. Its release may state less.
+pub const META_DATABASE_DISK: &str = "flynn-database-disk";
+/// Metadata of a team's server whose volumes do not grow automatically: `"true"`.
+pub const META_DATABASE_FIXED_DISK: &str = "flynn-database-fixed-disk";
 
 /// Seconds that one step of a server's deployment may take.
 const DEPLOY_TIMEOUT: i32 = 300;
@@ -84,6 +88,13 @@ impl App {
         self.system_meta(META_DATABASE_VERSION)
     }
 
+    /// Whether it is a team's server whose volumes grow before they fill. Those of Redis have no size.
+    pub fn disk_grows(&self) -> bool {
+        self.is_team_server()
+            && self.database_version().is_some()
+            && self.system_meta(META_DATABASE_FIXED_DISK).is_none()
+    }
+
     fn system_meta(&self, key: &str) -> Option<&str> {
         self.meta.get(key).filter(|_| self.is_system()).map(String::as_str)
     }
@@ -119,6 +130,9 @@ pub struct ServerOptions {
     /// The size of each replica's volume on a new server, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<u64>,
+    /// Whether a new server's volumes grow before they fill. By default they do, unless `disk` is given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grow: Option<bool>,
     /// The number of replicas of a new server, including the primary: 1 or 3.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,
@@ -148,6 +162,12 @@ pub struct TeamServer {
     pub memory: u64,
     /// The size of each replica's volume, in bytes; 0 for no limit.
     pub disk: u64,
+    /// Whether its volumes grow before they fill.
+    #[serde(default)]
+    pub grows: bool,
+    /// Null while its hosts do not report it, and for Redis.
+    #[serde(default)]
+    pub space: Option<ServerSpace>,
     /// The number of replicas, including the primary.
     pub replicas: u32,
     /// The databases on it, without the removed ones.
@@ -157,6 +177,51 @@ pub struct TeamServer {
     pub created_at: Option<Timestamp>,
 }
 
+/// The disk space of a server's fullest replica, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ServerSpace {
+    /// What its databases, kept copies and logs occupy.
+    pub used: u64,
+    /// What can still be written before its databases become read-only, unless it grows.
+    pub usable: u64,
+    /// What `used` can reach, including growth.
+    pub max_used: u64,
+    /// The size that its volumes can reach now. It is their current size if they cannot grow.
+    pub max_disk: u64,
+    /// What keeps its volumes from growing beyond `max_disk`.
+    pub limited_by: GrowthLimit,
+    /// Whether a replica cannot use the server's new size yet.
+    pub is_growing: bool,
+    /// Whether it has reached the threshold of the alert `database-space`.
+    pub is_nearly_full: bool,
+}
+
+crate::names::text_enum! {
+    /// What limits the size of a server's volumes.
+    GrowthLimit {
+        /// Automatic growth is turned off.
+        Setting = "setting",
+        /// The team's database disk quota.
+        Quota = "quota",
+        /// The free space of a replica's host.
+        Host = "host",
+        /// The largest size of a volume.
+        Maximum = "maximum",
+    }
+}
+
+impl GrowthLimit {
+    /// Completes "limited by".
+    pub fn describe(self) -> &'static str {
+        match self {
+            Self::Setting => "its fixed size",
+            Self::Quota => "the team's database disk quota",
+            Self::Host => "the free space of its hosts",
+            Self::Maximum => "the largest size of a volume",
+        }
+    }
+}
+
 /// New settings for a team's server. Those that are absent do not change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -164,9 +229,13 @@ pub struct TeamServerChange {
     /// The memory limit of each replica, in bytes. A change restarts the server.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub memory: Option<u64>,
-    /// The size of each replica's volume, in bytes. It can only grow.
+    /// The size of each replica's volume, in bytes. It can only grow. It restarts the server only on hosts that cannot
+    /// grow a volume in use.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<u64>,
+    /// Whether the volumes grow before they fill.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub grow: Option<bool>,
     /// The number of replicas, including the primary. It can only grow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub replicas: Option<u32>,

@@ -1,8 +1,9 @@
 //! Decisions about scale. A [`Scaler`] observes one process type about once a second, and returns what its [`Policy`]
-//! requires.
+//! requires. [`disk`] decides when a database server grows.
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+pub mod disk;
 mod policy;
 mod scaler;
 #[cfg(test)]

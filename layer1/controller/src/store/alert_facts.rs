@@ -18,6 +18,16 @@ use crate::error::Result;
 pub(super) const IS_CRASH: &str = "(host_error IS NOT NULL OR exit_status <> 143) \
      AND NOT EXISTS (SELECT 1 FROM events WHERE unique_id = uuid::text || '|stopping')";
 
+/// Whether a job of the app's current release has recently exited at its memory limit.
+pub(crate) async fn was_killed_for_memory(db: &impl Db, app: &controller_api::App) -> Result<bool> {
+    let query = "SELECT 1 FROM jobs JOIN apps ON apps.id = jobs.app_id AND apps.release_id = jobs.release_id \
+         WHERE apps.name = $1 AND apps.deleted_at IS NULL AND type <> 'web' AND strpos(host_error, $2) > 0 \
+           AND strpos(host_error, $3) = 0 AND jobs.updated_at > now() - make_interval(secs => $4)";
+    let window = MEMORY_WINDOW.as_secs_f64();
+    let values = params! { app.name, OUT_OF_MEMORY, host_api::HOST_OUT_OF_MEMORY, window };
+    super::exists(db, query, values).await
+}
+
 pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
     let query = format!(
         "WITH exits AS ( \

@@ -2,8 +2,8 @@
 
 use appliance_api::redis::DEFAULT_MEMORY;
 use controller_api::{
-    JobUuid, META_DATABASE, META_DATABASE_OF, META_DATABASE_SERVER, META_DATABASE_VERSION,
-    QuotaLimits, QuotaUsage,
+    JobUuid, META_DATABASE, META_DATABASE_DISK, META_DATABASE_OF, META_DATABASE_SERVER,
+    META_DATABASE_VERSION, QuotaLimits, QuotaUsage,
 };
 use kit_ids::AppId;
 use kit_pg::Row;
@@ -73,9 +73,10 @@ pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Resu
            FROM wanted JOIN counted USING (app_id) JOIN releases ON releases.id = wanted.release_id, jsonb_each_text(wanted.processes) AS counts \
            WHERE releases.processes ? counts.key GROUP BY wanted.app_id, slot, wanted.release_id), \
          team_servers AS ( \
-           SELECT releases.processes -> kind AS process, \
+           SELECT releases.processes -> kind AS process, resized, \
              greatest(1, (coalesce(deployments.processes, formations.processes) ->> kind)::numeric) AS replicas \
-           FROM (SELECT id, release_id, meta ->> '{META_DATABASE}' AS kind FROM apps \
+           FROM (SELECT id, release_id, meta ->> '{META_DATABASE}' AS kind, \
+               substring(meta ->> '{META_DATABASE_DISK}' FROM '^[0-9]+$')::numeric AS resized FROM apps \
              WHERE $2::text IS NULL AND team = $1 AND deleted_at IS NULL AND NOT {NOT_SYSTEM} \
                AND meta ? '{META_DATABASE_SERVER}' AND meta ? '{META_DATABASE_VERSION}' \
                AND NOT meta ? 'flynn-database-drill') AS own \
@@ -88,8 +89,8 @@ pub(crate) async fn usage(db: &impl Db, team: &str, app: Option<&AppId>) -> Resu
              WHERE coalesce({JOB_IS_ACTIVE}, job_reservations.created_at > now() - interval '1 minute')) \
          SELECT (SELECT count(*) FROM owned) AS apps, \
            (SELECT least(coalesce(sum(memory), 0), {max})::bigint FROM used) AS memory, \
-           (SELECT least(coalesce(sum(replicas * (process #>> '{{volumes,0,size}}')::numeric), 0), {max})::bigint \
-             FROM team_servers) AS database_disk, \
+           (SELECT least(coalesce(sum(replicas * greatest(resized, (process #>> '{{volumes,0,size}}')::numeric)), 0), \
+             {max})::bigint FROM team_servers) AS database_disk, \
            (SELECT count(*) FROM resources JOIN owners ON owners.app_id = owner_id WHERE deleted_at IS NULL) AS databases",
         max = i64::MAX
     );

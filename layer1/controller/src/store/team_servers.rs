@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use controller_api::{
     App, META_DATABASE_PROVIDER, META_DATABASE_REMOVED, META_DATABASE_SERVER,
-    META_DATABASE_TEMPLATE, META_SYSTEM_APP, Provider, Resource,
+    META_DATABASE_TEMPLATE, META_SYSTEM_APP, Provider, Resource, Volume,
 };
 use kit_ids::{AppId, ResourceId};
 
 use super::change::Change;
+use super::encryption::columns::OPERATION_PROGRESS;
+use super::operations::{Progress, Stage};
 use super::{Db, all, apps, execute, exists, first, rows};
 use crate::error::Result;
 
@@ -141,16 +143,89 @@ pub(crate) async fn touch(db: &impl Db, server: &AppId) -> Result<()> {
     execute(db, query, &[&server.as_str()]).await
 }
 
-/// Whether a database may be on its way to or from a server: it was chosen within `recent`, or an operation of its provider or a
-/// restore that started before it was last chosen is unfinished.
+/// Whether a database may be on its way to or from a server: it was chosen within `recent`, or an unfinished operation
+/// names it. An operation or a restore of its team that started before it was last chosen may not have recorded that yet.
 pub(crate) async fn is_awaited(db: &impl Db, server: &AppId, recent: Duration) -> Result<bool> {
+    let query = "SELECT 1 FROM apps WHERE id = $1::text::uuid AND (updated_at > now() - make_interval(secs => $2) \
+           OR EXISTS (SELECT 1 FROM restores WHERE finished_at IS NULL AND restores.created_at <= apps.updated_at \
+             AND coalesce(restores.team = apps.team, true)))";
+    if exists(db, query, params! { server.as_str(), recent.as_secs_f64() }).await? {
+        return Ok(true);
+    }
     let query = format!(
-        "SELECT 1 FROM apps WHERE id = $1::text::uuid AND (updated_at > now() - make_interval(secs => $2) \
-           OR EXISTS (SELECT 1 FROM operations WHERE finished_at IS NULL AND operations.created_at <= apps.updated_at \
-             AND request ->> 'provider' = apps.meta ->> '{META_DATABASE_PROVIDER}') \
-           OR EXISTS (SELECT 1 FROM restores WHERE finished_at IS NULL AND restores.created_at <= apps.updated_at))"
+        "SELECT progress, server.name, \
+           coalesce(owner.team = server.team AND operations.created_at <= server.updated_at, false) AS may_choose \
+         FROM apps AS server, operations JOIN apps AS owner ON owner.id = operations.app_id \
+         WHERE server.id = $1::text::uuid AND finished_at IS NULL \
+           AND request ->> 'provider' = server.meta ->> '{META_DATABASE_PROVIDER}'"
     );
-    exists(db, &query, params! { server.as_str(), recent.as_secs_f64() }).await
+    let is_concerned = |row: &kit_pg::Row| {
+        let progress: Progress = OPERATION_PROGRESS.json(row)?;
+        let moving =
+            progress.moving.iter().flat_map(|it| [it.source.as_deref(), it.target.as_deref()]);
+        let former = progress.before.as_ref().and_then(Resource::database_service);
+        let has_chosen = progress.stage != Stage::Provision
+            || progress.server.is_some()
+            || progress.moving.is_some();
+        let name = rows::text(row, "name")?;
+        Ok(moving.chain([progress.server.as_deref(), former]).any(|it| it == Some(&name))
+            || !has_chosen && row.try_get::<_, bool>("may_choose")?)
+    };
+    Ok(all(db, &query, &[&server.as_str()], is_concerned).await?.contains(&true))
+}
+
+/// Sets or removes a key of a server's metadata. That does not count as choosing the server.
+pub(crate) async fn set_meta(
+    change: &Change<'_>,
+    server: &AppId,
+    key: &str,
+    value: Option<&str>,
+) -> Result<()> {
+    let query = "UPDATE apps SET meta = (meta - $2::text) || jsonb_strip_nulls(jsonb_build_object($2::text, $3::text)) \
+         WHERE id = $1::text::uuid";
+    execute(change.tx(), query, params! { server.as_str(), key, value }).await
+}
+
+/// A data volume of a team's server.
+#[derive(Debug)]
+pub(crate) struct ServerVolume {
+    pub(crate) server: String,
+    pub(crate) volume: Volume,
+    pub(crate) is_in_use: bool,
+}
+
+/// The volumes with a size of the servers with these names. A volume's record names its job only some time after the start.
+pub(crate) async fn volumes(db: &impl Db, servers: &[&str]) -> Result<Vec<ServerVolume>> {
+    let query = format!(
+        "WITH own AS (SELECT volumes.*, apps.name AS server FROM volumes JOIN apps ON apps.id = app_id \
+           WHERE apps.name = ANY($1) AND apps.deleted_at IS NULL AND type = 'data' AND state = 'created' \
+             AND size > 0 AND NOT delete_on_stop AND decommissioned_at IS NULL) \
+         SELECT {}, server, EXISTS (SELECT 1 FROM jobs WHERE jobs.app_id = own.app_id AND jobs.type = own.job_type \
+           AND jobs.host_id = own.host_id AND jobs.state IN ('starting', 'up') \
+           AND (jobs.uuid = own.job_id OR NOT EXISTS (SELECT 1 FROM own AS other WHERE other.job_id = jobs.uuid))) \
+           AS is_in_use FROM own",
+        super::volumes::COLUMNS
+    );
+    let read = |row: &kit_pg::Row| {
+        Ok(ServerVolume {
+            server: rows::text(row, "server")?,
+            volume: super::volumes::from_row(row)?,
+            is_in_use: row.try_get("is_in_use")?,
+        })
+    };
+    super::uncached::all(db, &query, &[&servers], read).await
+}
+
+/// The release of a server's last deployment, if that has finished within `age`, with or without success.
+pub(crate) async fn last_deployed(
+    db: &impl Db,
+    server: &AppId,
+    age: Duration,
+) -> Result<Option<String>> {
+    let query = "SELECT new_release_id::text AS id FROM deployments WHERE app_id = $1::text::uuid \
+         AND finished_at > now() - make_interval(secs => $2) ORDER BY created_at DESC LIMIT 1";
+    first(db, query, params! { server.as_str(), age.as_secs_f64() }, |row| rows::text(row, "id"))
+        .await
 }
 
 /// Marks a server for deletion. It moves to the team `default`, so that its own team can be deleted.

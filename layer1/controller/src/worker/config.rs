@@ -25,6 +25,8 @@ const UNRELEASED: Duration = Duration::from_secs(24 * 3600);
 const COLLECTION: Duration = Duration::from_secs(3600);
 /// How often alerts are evaluated.
 const ALERT_INTERVAL: Duration = Duration::from_secs(30);
+/// How often the space of database servers is polled. A new server has 600 MB left when it begins to grow.
+const GROWTH_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Everything a worker needs to start.
 #[derive(Debug)]
@@ -54,6 +56,8 @@ pub struct Config {
     pub collection: Duration,
     /// How often alerts are evaluated.
     pub alert_interval: Duration,
+    /// How often the space of database servers is polled.
+    pub growth_interval: Duration,
     /// The ACME settings; `None` disables automatic certificates.
     pub certificates: Option<CertificateSettings>,
     /// What the status page calls this build.
@@ -81,6 +85,7 @@ impl Config {
             unreleased: UNRELEASED,
             collection: COLLECTION,
             alert_interval: ALERT_INTERVAL,
+            growth_interval: GROWTH_INTERVAL,
             certificates: config.certificates,
             version: config.version,
             api: Arc::new(crate::config::Config::from_env(get)?),

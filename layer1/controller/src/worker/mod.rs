@@ -17,6 +17,7 @@ mod domain_migration;
 mod encryption;
 mod finish;
 mod garbage;
+mod growth;
 pub(crate) mod master_keys;
 pub(crate) mod messages;
 mod observation;
@@ -191,10 +192,19 @@ impl Worker {
     fn start_outside_tasks(&self, notifications: &Listener) {
         let Inner { config, pool, tasks, rounds, .. } = &*self.0;
         self.order_certificates(tasks, notifications);
-        let (discoverd, interval) = (config.discoverd.clone(), config.alert_interval);
-        Alerter { pool: pool.clone(), discoverd, interval, rounds: rounds.clone() }.start(tasks);
+        let alerter = Alerter {
+            pool: pool.clone(),
+            controller: self.0.controller.clone(),
+            urgent: Arc::default(),
+            discoverd: config.discoverd.clone(),
+            interval: config.alert_interval,
+            rounds: rounds.clone(),
+        };
+        let urgent = alerter.urgent.clone();
+        alerter.start(tasks);
         Runner::start(pool.clone(), config.discoverd.clone(), rounds.clone(), tasks);
         if let Some(discoverd) = config.discoverd.clone() {
+            tasks.spawn_until_stop("growth", Box::pin(growth::keep_growing(self.clone(), urgent)));
             // Long tasks can occupy the worker's own connections, and must not delay a wake.
             let (pool, events) = (self.0.controller.pool().clone(), notifications.clone());
             let scaler =

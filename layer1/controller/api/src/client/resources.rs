@@ -57,8 +57,7 @@ impl Client {
         id: &ResourceId,
         with_dump: impl FnOnce(Request) -> Request,
     ) -> Result<Transfer, ClientError> {
-        let url = format!("{}/dump", resource_path(provider, id));
-        Transfer::upload(&self.http, with_dump(Request::new(http::Method::PUT, &url))).await
+        self.load_dump(provider, id, None, None, with_dump).await
     }
 
     /// Restores a PostgreSQL dump in one transaction. The objects that are not in it stay, unless `clean` is set.
@@ -69,8 +68,26 @@ impl Client {
         clean: bool,
         with_dump: impl FnOnce(Request) -> Request,
     ) -> Result<Transfer, ClientError> {
-        let url = format!("{}/load?clean={clean}", resource_path(provider, id));
-        Transfer::upload(&self.http, with_dump(Request::new(http::Method::POST, &url))).await
+        self.load_dump(provider, id, Some(clean), None, with_dump).await
+    }
+
+    /// [`Self::load_resource`], or with `clean` [`Self::load_resource_in_place`]. A team's server first grows for a
+    /// dump whose `size` is known.
+    pub async fn load_dump(
+        &self,
+        provider: &str,
+        id: &ResourceId,
+        clean: Option<bool>,
+        size: Option<u64>,
+        with_dump: impl FnOnce(Request) -> Request,
+    ) -> Result<Transfer, ClientError> {
+        let path = resource_path(provider, id);
+        let (method, url, separator) = match clean {
+            Some(clean) => (http::Method::POST, format!("{path}/load?clean={clean}"), '&'),
+            None => (http::Method::PUT, format!("{path}/dump"), '?'),
+        };
+        let size = size.map(|size| format!("{separator}size={size}")).unwrap_or_default();
+        Transfer::upload(&self.http, with_dump(Request::new(method, &(url + &size)))).await
     }
 
     pub async fn redis_settings(

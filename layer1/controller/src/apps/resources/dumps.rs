@@ -16,6 +16,7 @@ use kit_http::{ClientError, Query};
 use super::provisioning::{self, forwarded};
 use super::relay::{self, Endpoint};
 use super::rights::{self, Need};
+use super::servers::growth::{self, Load};
 use super::{find_of_app, find_of_provider, is_unsupported};
 use crate::apps::protection;
 use crate::error::{Error, Result};
@@ -47,26 +48,35 @@ pub(crate) async fn dump(
     Ok(([(CONTENT_TYPE, "application/octet-stream")], Body::from_stream(data)).into_response())
 }
 
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct RestoreOptions {
+    size: Option<u64>,
+}
+
 /// `PUT /providers/P/resources/:id/dump`
 pub(crate) async fn restore(
     controller: Controller,
     caller: Caller,
     Path((provider, id)): Path<(String, String)>,
+    Query(RestoreOptions { size }): Query<RestoreOptions>,
     body: Body,
 ) -> Result<Response> {
     let (provider, Owned { resource, .. }) =
         find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
+    let load = Load::begin(&controller, &resource).await?;
+    growth::prepare_for_dump(&controller, &resource, size).await?;
     let (client, resource) = (client(&controller, &provider).await?, resource.provisioned());
     let transfer =
         client.restore(&resource, |request| request.body_stream(body.into_data_stream())).await;
-    relay(provider, transfer)
+    relay(provider, transfer).map(|response| load.until_sent(response))
 }
 
 #[derive(Debug, serde::Deserialize)]
 pub(crate) struct LoadOptions {
     #[serde(default)]
     clean: bool,
+    size: Option<u64>,
 }
 
 /// `POST /providers/P/resources/:id/load`: the dump runs with the credentials that deployers have anyway.
@@ -74,7 +84,7 @@ pub(crate) async fn load(
     controller: Controller,
     caller: Caller,
     Path((provider, id)): Path<(String, String)>,
-    Query(LoadOptions { clean }): Query<LoadOptions>,
+    Query(LoadOptions { clean, size }): Query<LoadOptions>,
     body: Body,
 ) -> Result<Response> {
     let need = Need::User(Role::Deployer);
@@ -83,6 +93,8 @@ pub(crate) async fn load(
         .await?;
     rights::note_in_audit(&controller.client().await?, &owned).await?;
     audit::note("clean", clean);
+    let load = Load::begin(&controller, &owned.resource).await?;
+    growth::prepare_for_dump(&controller, &owned.resource, size).await?;
     let (client, resource) = (client(&controller, &provider).await?, owned.resource.provisioned());
     let transfer =
         client.load(&resource, clean, |request| request.body_stream(body.into_data_stream())).await;
@@ -92,7 +104,7 @@ pub(crate) async fn load(
             provider.name
         )));
     }
-    relay(provider, transfer)
+    relay(provider, transfer).map(|response| load.until_sent(response))
 }
 
 /// `POST /providers/P/resources/:id/copy`
@@ -111,12 +123,15 @@ pub(crate) async fn copy(
     let (origin, Owned { resource: source, .. }) =
         source.map_err(|error| error.if_not_found(unknown))?;
     audit::note("from", &from);
+    let load = Load::begin(&controller, &resource).await?;
+    growth::ensure_for_copy(&controller, &origin, &source, &resource).await?;
     let target = endpoint(&controller, &provider, &resource).await?;
     if origin.url == provider.url {
-        return relay(provider, target.client.copy(&target.resource, &source.provisioned()).await);
+        let transfer = target.client.copy(&target.resource, &source.provisioned()).await;
+        return relay(provider, transfer).map(|response| load.until_sent(response));
     }
     let source = endpoint(&controller, &origin, &source).await?;
-    Ok(respond(provider, relay::events(source, target)))
+    Ok(load.until_sent(respond(provider, relay::events(source, target))))
 }
 
 /// `provider` is that of the resource's server, and must support dumps.

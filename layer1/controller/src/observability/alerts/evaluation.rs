@@ -1,6 +1,7 @@
 //! Evaluates the rules in rounds. Any worker starts the next round, and none keeps state in memory.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use alerting::{Key, Kind, Notice, Readings};
 use controller_api::AlertStatus;
@@ -14,8 +15,9 @@ use crate::store::{alert_channels, alerts};
 
 /// `wake` tells the delivery loop about new messages.
 pub(super) async fn run(alerter: Alerter, wake: Arc<Notify>) {
+    let mut interval = alerter.interval;
     loop {
-        let result = round(&alerter).await;
+        let result = round(&alerter, interval).await;
         if !matches!(result, Ok(false)) {
             crate::state::rounds::record(&alerter.rounds, "evaluate alerts", &result);
         }
@@ -23,19 +25,20 @@ pub(super) async fn run(alerter: Alerter, wake: Arc<Notify>) {
             tracing::warn!(?error, "cannot evaluate alerts, retrying");
         }
         wake.notify_one();
-        tokio::time::sleep(alerter.interval).await;
+        let urgent = tokio::time::timeout(alerter.interval, alerter.urgent.notified()).await;
+        interval = if urgent.is_ok() { Duration::ZERO } else { alerter.interval };
     }
 }
 
-/// Returns false if another worker has this round.
-async fn round(alerter: &Alerter) -> Result<bool> {
+/// Returns false if a worker has started a round within `interval`.
+async fn round(alerter: &Alerter, interval: Duration) -> Result<bool> {
     let client = alerter.pool.client().await?;
     let owners = alert_channels::owners(&client).await?;
     // Without a channel only the error rate is evaluated, and its source is found through discoverd.
     if owners.is_empty() && alerter.discoverd.is_none() {
         return Ok(true);
     }
-    let Some(now) = alerts::start_round(&client, alerter.interval).await? else { return Ok(false) };
+    let Some(now) = alerts::start_round(&client, interval).await? else { return Ok(false) };
     drop(client);
     let readings = alerting::evaluate(&facts::gather(alerter, &owners).await?, now);
     let mut client = alerter.pool.client().await?;

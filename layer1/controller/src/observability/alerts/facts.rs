@@ -11,7 +11,7 @@ use host_api::HostClient;
 use serde::Deserialize;
 use tokio::time::timeout;
 
-use super::Alerter;
+use super::{Alerter, databases};
 use crate::error::Result;
 use crate::store::alert_facts;
 
@@ -37,7 +37,9 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
         facts.bad_runs = known(crate::store::schedules::alert_facts(&db).await);
     }
     let mut apps = BTreeMap::new();
+    let mut names = BTreeMap::new();
     for (app, in_maintenance) in alert_facts::apps(&db).await? {
+        names.insert(app.id.clone(), app.name.clone());
         if in_maintenance {
             facts.apps_in_maintenance.push(app);
         } else {
@@ -58,7 +60,12 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
     let Some(discoverd) = &alerter.discoverd else { return Ok(facts) };
     let is_continuous =
         facts.backups.as_ref().is_some_and(|it| it.continuous != ContinuousBackup::Disabled);
-    let (recorders, traffic, hosts, failovers, components, continuous) = tokio::join!(
+    let controller = &alerter.controller;
+    let spaces = Box::pin(async { known(databases::spaces(controller, owners).await) });
+    let problems = Box::pin(async { known(databases::problems(controller, owners, &names).await) });
+    let (server_spaces, databases, recorders, traffic, hosts, failovers, components, continuous) = tokio::join!(
+        limited(!owners.is_empty(), spaces),
+        limited(!owners.is_empty(), problems),
         limited(!owners.is_empty(), job_recorders(discoverd)),
         limited(true, traffic(discoverd, apps)),
         limited(is_cluster, hosts(discoverd)),
@@ -74,7 +81,7 @@ pub(super) async fn gather(alerter: &Alerter, owners: &BTreeSet<Option<String>>)
         backups.continuous = ContinuousBackup::Running(errors);
         facts.failing_server_backups = servers;
     }
-    Ok(Facts { hosts, failovers, components, ..facts })
+    Ok(Facts { hosts, failovers, components, server_spaces, databases, ..facts })
 }
 
 fn known<T>(result: Result<T>) -> Option<T> {

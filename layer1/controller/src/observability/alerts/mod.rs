@@ -3,6 +3,7 @@
 //! `evaluation` applies the rules of the crate `alerting` to `facts`, and stores each change of an alert together with
 //! its messages. `delivery` sends those to a `destination`, in a `format` or by `smtp`.
 
+mod databases;
 mod delivery;
 mod destination;
 mod evaluation;
@@ -45,6 +46,10 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 #[derive(Clone, Debug)]
 pub(crate) struct Alerter {
     pub(crate) pool: Pool,
+    /// For the requests to hosts and providers.
+    pub(crate) controller: Controller,
+    /// Starts an evaluation before the interval is over.
+    pub(crate) urgent: Arc<Notify>,
     pub(crate) discoverd: Option<Discoverd>,
     /// The time between evaluations.
     pub(crate) interval: Duration,

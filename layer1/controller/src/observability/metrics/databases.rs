@@ -91,9 +91,33 @@ impl Inventory {
         http: &kit_http::Client,
         discoverd: Option<&Discoverd>,
     ) -> Vec<Database> {
+        self.poll_within(http, discoverd, POLL_TIMEOUT).await
+    }
+
+    /// Like [`Self::poll`], without the servers. Each provider has the time `limit` for all its databases.
+    pub(crate) async fn poll_usage_only(
+        &self,
+        http: &kit_http::Client,
+        limit: Duration,
+    ) -> Vec<Database> {
+        self.poll_within(http, None, limit).await
+    }
+
+    /// Keeps only these apps, and their resources.
+    pub(crate) fn retain_apps(&mut self, is_kept: impl Fn(&AppId) -> bool) {
+        self.resources.iter_mut().for_each(|resource| resource.apps.retain(&is_kept));
+        self.resources.retain(|resource| !resource.apps.is_empty());
+    }
+
+    async fn poll_within(
+        &self,
+        http: &kit_http::Client,
+        discoverd: Option<&Discoverd>,
+        limit: Duration,
+    ) -> Vec<Database> {
         let mut polls = Vec::new();
         for (url, resources) in self.by_provider_url() {
-            polls.push(provider_usage(http, url, resources));
+            polls.push(provider_usage(http, url, resources, limit));
         }
         let usage = join_all(polls);
         let (mut databases, usage) = tokio::join!(self.poll_servers(http, discoverd), usage);
@@ -124,7 +148,8 @@ impl Inventory {
             for service in services {
                 polls.push(poll_service(discoverd, service));
             }
-            let (polled, stored) = tokio::join!(run_limited(polls, CONCURRENT_SERVICES), stored);
+            let (polled, stored) =
+                tokio::join!(run_limited(polls, CONCURRENT_SERVICES, POLL_TIMEOUT), stored);
             (clusters, backups) = (polled.into_iter().collect(), stored);
         }
         let databases = self.resources.iter().filter_map(|resource| {
@@ -166,6 +191,7 @@ async fn provider_usage(
     http: &kit_http::Client,
     url: String,
     resources: Vec<&Resource>,
+    limit: Duration,
 ) -> BTreeMap<String, Option<ResourceUsage>> {
     let mut usage: BTreeMap<_, _> =
         resources.iter().map(|resource| (resource_id(resource), None)).collect();
@@ -179,7 +205,10 @@ async fn provider_usage(
     for resource in resources {
         polls.push(poll_usage(&client, resource));
     }
-    usage.extend(run_limited(polls, REQUESTS_PER_PROVIDER).await);
+    // The time may not suffice for all, so no database is always the last.
+    let first = rand::random_range(0..=polls.len());
+    polls.rotate_left(first);
+    usage.extend(run_limited(polls, REQUESTS_PER_PROVIDER, limit).await);
     usage
 }
 
@@ -188,9 +217,13 @@ fn resource_id(resource: &Resource) -> String {
 }
 
 /// The results that arrive within the time limit.
-async fn run_limited<F: Future>(polls: Vec<F>, concurrency: usize) -> Vec<F::Output> {
+async fn run_limited<F: Future>(
+    polls: Vec<F>,
+    concurrency: usize,
+    limit: Duration,
+) -> Vec<F::Output> {
     let results = stream::iter(polls).buffer_unordered(concurrency);
-    results.take_until(tokio::time::sleep(POLL_TIMEOUT)).collect().await
+    results.take_until(tokio::time::sleep(limit)).collect().await
 }
 
 async fn poll_usage(

@@ -73,6 +73,14 @@ impl Run<'_> {
         let listed = archive.read(|backup| Ok(backup.resources()?)).await?;
         let saved = listed.into_iter().find(|it| it.entry() == entry).unwrap_or_default();
         let settings = role_settings(&saved);
+        if let Some(bytes) = saved.bytes {
+            servers::growth::ensure_for_data(self.controller(), &resource, bytes).await?;
+        } else {
+            // Backups of 0.5.0 have only the size of the dump.
+            let name = entry.clone();
+            let size = archive.read(move |backup| Ok(backup.stream(&name)?.size())).await?;
+            servers::growth::prepare_for_dump(self.controller(), &resource, Some(size)).await?;
+        }
         let dump = archive.body(&entry)?;
         let load = async {
             client.check_space(saved.bytes.unwrap_or(0)).await?;
@@ -155,7 +163,17 @@ impl Run<'_> {
         drop(client);
         let placement = match earlier {
             Some(placement) => placement,
-            None => servers::select(self.worker, provider, &owner, &options, key.as_str()).await?,
+            None => {
+                servers::select_for_copy(
+                    self.worker,
+                    provider,
+                    &owner,
+                    &options,
+                    key.as_str(),
+                    &like,
+                )
+                .await?
+            }
         };
         let count =
             servers::start(self.worker, provider, &placement).await.map_err(|it| starting(&it))?;

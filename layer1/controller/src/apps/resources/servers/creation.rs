@@ -1,8 +1,8 @@
 //! Creates the app and the release of a server from its template. It starts no jobs, and checks no quota.
 
 use controller_api::{
-    App, DatabaseEngine, EventType, META_DATABASE_OF, META_DATABASE_REPLICAS,
-    META_DATABASE_VERSION, Release, ServerKind,
+    App, DatabaseEngine, EventType, META_DATABASE_FIXED_DISK, META_DATABASE_OF,
+    META_DATABASE_REPLICAS, META_DATABASE_VERSION, Release, ServerKind,
 };
 use kit_http::PROXY_VARIABLES;
 use kit_pg::GenericClient;
@@ -29,6 +29,10 @@ pub(crate) struct NewServer<'a> {
     pub(crate) size: Size,
     /// Whether the number of replicas stays when hosts join.
     pub(crate) has_fixed_replicas: bool,
+    /// Whether its volumes grow before they fill.
+    pub(crate) grows: bool,
+    /// The server whose settings it gets.
+    pub(crate) like: Option<&'a App>,
 }
 
 /// Returns the app with its release.
@@ -53,12 +57,18 @@ pub(crate) async fn create(
     if new.has_fixed_replicas {
         app.meta.insert(META_DATABASE_REPLICAS.to_owned(), new.size.replicas.to_string());
     }
+    if !new.grows {
+        app.meta.insert(META_DATABASE_FIXED_DISK.to_owned(), "true".to_owned());
+    }
     let app = store::apps::insert(change, app).await?;
     change.announce(app.id.as_ref(), EventType::App, store::apps::id(&app)?, Op::Create, &app)?;
 
     rename(&mut release, &template.name, &name);
     size::apply(&mut release, new.size);
     release.env.remove(DISK_VARIABLE);
+    if let Some(source) = new.like {
+        super::settings::inherit(change.tx(), source, &mut release).await?;
+    }
     let password = hex::encode(rand::random::<[u8; 16]>());
     release.env.insert(engine.password_variable.to_owned(), password);
     if engine == DatabaseEngine::MONGODB {
@@ -95,8 +105,8 @@ async fn add_download_settings(
     Ok(())
 }
 
-/// After a cluster restore, a server has no current release. Its last one has its password and its size, and gets
-/// the image of its template.
+/// After a cluster restore, a server has no current release. Its last one has its password and its memory, and
+/// gets the image of its template and the size to which the server has grown.
 pub(super) async fn revive(controller: &impl Backends, server: &App) -> Result<()> {
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
@@ -123,7 +133,11 @@ pub(super) async fn revive(controller: &impl Backends, server: &App) -> Result<(
         ))
     })?;
     let artifacts = releases::current_or_empty(db, &template).await?.artifacts;
-    let release = Release { artifacts, env, processes, ..Release::default() };
+    let mut release = Release { artifacts, env, processes, ..Release::default() };
+    let (memory, disk) = size::requested(&release);
+    if disk < size::resized_disk(&app) {
+        size::apply(&mut release, Size { memory, disk: size::resized_disk(&app), replicas: 0 });
+    }
     make_current(&mut change, &app, release, "Restore the server").await?;
     Ok(change.commit().await?)
 }

@@ -2,36 +2,32 @@
 
 use axum::extract::Path;
 use controller_api::{
-    App, META_DATABASE_REPLICAS, Role, ScaleRequest, TeamServer, TeamServerChange,
+    App, META_DATABASE_DISK, META_DATABASE_FIXED_DISK, META_DATABASE_REPLICAS, Resource, Role,
+    ScaleRequest, ServerSpace, TeamServer, TeamServerChange,
 };
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
 use kit_units::Bytes;
 
 use super::size::{self, Size};
-use super::{Placement, has_own_providers, names};
+use super::{Placement, has_own_providers, names, space};
 use crate::apps::formations::scaling::{self, Kind};
 use crate::apps::releases::Author;
 use crate::apps::releases::edit::Edit;
 use crate::apps::{quotas, volumes};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
-use crate::store::apps::Changes;
 use crate::store::change::Change;
 use crate::store::scale_requests::ScaleOrigin;
 
 /// `GET /database-servers`
 pub(crate) async fn list(controller: Controller, caller: Caller) -> Result<Json<Vec<TeamServer>>> {
-    let client = controller.client().await?;
-    let mut servers = Vec::new();
-    for app in visible(&client, &caller).await? {
-        servers.push(describe(&client, &app).await?);
-    }
-    Ok(Json(servers))
+    let apps = visible(&controller.client().await?, &caller).await?;
+    describe_all(&controller, &apps).await.map(Json)
 }
 
 /// `GET /database-servers/:name`
@@ -40,8 +36,8 @@ pub(crate) async fn get(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Json<TeamServer>> {
-    let client = controller.client().await?;
-    describe(&client, &find(&client, &caller, &name).await?).await.map(Json)
+    let app = find(&controller.client().await?, &caller, &name).await?;
+    describe_one(&controller, app).await.map(Json)
 }
 
 /// `PATCH /database-servers/:name`
@@ -55,7 +51,8 @@ pub(crate) async fn change(
     let server = find_own(&controller.client().await?, &caller, &name).await?;
     let provider = server.database_provider().unwrap_or_default();
     size::check(provider, wanted.memory, wanted.disk, wanted.replicas)?;
-    if !has_own_providers(provider) && (wanted.memory.is_some() || wanted.disk.is_some()) {
+    let is_sized = wanted.memory.is_some() || wanted.disk.is_some() || wanted.grow.is_some();
+    if !has_own_providers(provider) && is_sized {
         let text = "only the replicas of a Redis server are changed here: for its memory, use `flynn redis settings`";
         return Err(Error::invalid(text));
     }
@@ -68,8 +65,8 @@ pub(crate) async fn change(
         async move { resize(&controller, &server, &wanted, &author).await }
     };
     controller.finish("resize database server", Box::pin(work)).await?;
-    let client = controller.client().await?;
-    describe(&client, &store::apps::find(&client, &name).await?).await.map(Json)
+    let app = store::apps::find(&controller.client().await?, &name).await?;
+    describe_one(&controller, app).await.map(Json)
 }
 
 /// Volumes grow first, outside the transaction. After a failure, repeating the request completes it.
@@ -80,29 +77,36 @@ async fn resize(
     author: &Author,
 ) -> Result<()> {
     let id = store::apps::id(server)?;
+    let mut needs_restart = false;
     if let Some(disk) = wanted.disk {
         let mut client = controller.client().await?;
         let rehearsal = Change::begin(&mut client).await?;
-        plan(&rehearsal, server, wanted).await?;
+        let (_, before, _) = plan(&rehearsal, server, wanted).await?;
         let mut small = store::volumes::of_server(rehearsal.tx(), &id).await?;
         drop(rehearsal);
         drop(client);
+        // A first volume gets its size from the release.
+        needs_restart = small.is_empty() && disk > before.disk;
         let disk = i64::try_from(disk).unwrap_or(i64::MAX);
-        small.retain(|volume| volume.size > 0 && volume.size < disk);
+        small.retain(|volume| volume.size > 0 && volume.size <= disk);
         for volume in small {
             let growth =
                 volumes::size::grow(controller, volume, disk, "cannot grow the server's volume");
-            store::audit_draft::scope(None, growth).await?;
+            needs_restart |= store::audit_draft::scope(None, growth).await?.needs_restart;
         }
     }
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let (mut edit, before, after) = plan(&change, server, wanted).await?;
-    if let Some(replicas) = wanted.replicas {
-        let mut meta = edit.app.meta.clone();
-        meta.insert(META_DATABASE_REPLICAS.to_owned(), replicas.to_string());
-        let changes = Changes { meta: Some(meta), strategy: None, deploy_timeout: None };
-        store::apps::update(&change, &id, &changes).await?;
+    let settings = [
+        (META_DATABASE_REPLICAS, wanted.replicas.map(|count| Some(count.to_string()))),
+        (META_DATABASE_DISK, wanted.disk.map(|disk| Some(disk.to_string()))),
+        (META_DATABASE_FIXED_DISK, wanted.grow.map(|grows| (!grows).then(|| "true".to_owned()))),
+    ];
+    for (key, value) in settings {
+        if let Some(value) = value {
+            store::team_servers::set_meta(&change, &id, key, value.as_deref()).await?;
+        }
     }
     if after.replicas > before.replicas {
         let counts = [(size::process_of(&edit.base).to_owned(), after.replicas)].into();
@@ -110,7 +114,7 @@ async fn resize(
         scaling::add_in(&mut change, &id, &edit.base, request, Kind::Scale, ScaleOrigin::User)
             .await?;
     }
-    if (after.memory, after.disk) != (before.memory, before.disk) {
+    if needs_restart && after.replicas == before.replicas || after.memory != before.memory {
         size::apply(&mut edit.release, after);
         Box::pin(edit.deploy(&mut change, &Caller::platform(), author)).await?;
     }
@@ -172,8 +176,8 @@ pub(crate) async fn start(
     let provider = server.provider.clone();
     Box::pin(super::start(&controller, &provider, &Placement::Team(Box::new(server)))).await?;
     names::repair(&controller, None).await?;
-    let client = controller.client().await?;
-    describe(&client, &store::apps::find(&client, &name).await?).await.map(Json)
+    let app = store::apps::find(&controller.client().await?, &name).await?;
+    describe_one(&controller, app).await.map(Json)
 }
 
 /// The servers of the caller's teams, and those that have a database of the caller's apps.
@@ -186,7 +190,7 @@ async fn visible(db: &impl GenericClient, caller: &Caller) -> Result<Vec<App>> {
     Ok(servers)
 }
 
-async fn find(db: &impl GenericClient, caller: &Caller, name: &str) -> Result<App> {
+pub(super) async fn find(db: &impl GenericClient, caller: &Caller, name: &str) -> Result<App> {
     let found = visible(db, caller).await?.into_iter().find(|app| app.name == name);
     let unknown = || ApiError::not_found(format!("database server {name:?} not found"));
     Ok(found.ok_or_else(|| unknown().with_missing_kind("database server"))?)
@@ -205,7 +209,36 @@ pub(crate) async fn find_own(db: &impl GenericClient, caller: &Caller, name: &st
     Ok(server)
 }
 
-async fn describe(db: &impl GenericClient, app: &App) -> Result<TeamServer> {
+/// The team's server that has a resource. `None` for a shared server, and for Redis.
+pub(crate) async fn of_resource(
+    controller: &Controller,
+    resource: &Resource,
+) -> Result<Option<TeamServer>> {
+    let Some(name) = resource.database_service() else { return Ok(None) };
+    let server = optional(super::find(&controller.client().await?, name).await)?;
+    let Some(server) = server else { return Ok(None) };
+    describe_one(controller, server.app).await.map(Some)
+}
+
+async fn describe_one(controller: &Controller, app: App) -> Result<TeamServer> {
+    describe_all(controller, &[app]).await?.pop().ok_or(Error::NotFound)
+}
+
+async fn describe_all(controller: &Controller, apps: &[App]) -> Result<Vec<TeamServer>> {
+    let spaces = space::report(controller, apps).await?;
+    let client = controller.client().await?;
+    let mut servers = Vec::new();
+    for app in apps {
+        servers.push(describe(&client, app, spaces.get(&app.name).copied()).await?);
+    }
+    Ok(servers)
+}
+
+async fn describe(
+    db: &impl GenericClient,
+    app: &App,
+    space: Option<ServerSpace>,
+) -> Result<TeamServer> {
     let is_restarting = store::deployments::running(db, &store::apps::id(app)?).await?.is_some();
     // The app is read again, so that it has the release of a deployment that has just finished.
     let app = store::apps::find_any(db, store::apps::id(app)?.as_str()).await?;
@@ -218,6 +251,8 @@ async fn describe(db: &impl GenericClient, app: &App) -> Result<TeamServer> {
         version: app.database_version().unwrap_or_default().to_owned(),
         memory,
         disk,
+        grows: app.disk_grows(),
+        space,
         replicas,
         resources: store::team_servers::resources(db, &app.name).await?,
         is_restarting,

@@ -6,11 +6,15 @@
 
 pub(crate) mod creation;
 pub(crate) mod endpoints;
+pub(crate) mod growth;
+pub(crate) mod memory;
 pub(crate) mod names;
 mod options;
 pub(crate) mod removed;
 mod selection;
+pub(crate) mod settings;
 pub(crate) mod size;
+pub(crate) mod space;
 pub(super) mod variables;
 
 use appliance_api::provider::Provisioned;
@@ -24,7 +28,7 @@ use serde_json::Value;
 
 pub(crate) use self::names::{behind_alias, publish};
 pub(crate) use self::options::{check_options, configure, options_like};
-pub(crate) use self::selection::{select, select_former};
+pub(crate) use self::selection::{select, select_for_copy, select_former, select_target};
 pub(crate) use self::variables::expected_id;
 use super::engines;
 use crate::error::{Error, Result, optional};
@@ -64,6 +68,14 @@ impl Placement {
         match self {
             Self::Shared => registered,
             Self::Team(server) => &server.provider,
+        }
+    }
+
+    /// The app of the team's server.
+    pub(crate) fn app(&self) -> Option<&App> {
+        match self {
+            Self::Shared => None,
+            Self::Team(server) => Some(&server.app),
         }
     }
 

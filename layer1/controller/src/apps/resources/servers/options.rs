@@ -33,7 +33,8 @@ pub(crate) async fn check_options(
     owner: &App,
     options: &ServerOptions,
 ) -> Result<()> {
-    let ServerOptions { dedicated, server, version, memory, disk, replicas, locale } = options;
+    let ServerOptions { dedicated, server, version, memory, disk, grow, replicas, locale } =
+        options;
     for (field, text) in [("server", server), ("version", version), ("locale", locale)] {
         let is_invalid = |text: &String| {
             text.is_empty() || text.len() > MAX_TEXT || text.contains(char::is_control)
@@ -48,6 +49,7 @@ pub(crate) async fn check_options(
         ("version", version.is_some()),
         ("memory", memory.is_some()),
         ("disk", disk.is_some()),
+        ("grow", grow.is_some()),
         ("replicas", replicas.is_some()),
         ("locale", locale.is_some()),
     ];
@@ -83,6 +85,19 @@ pub(crate) async fn check_options(
     size::check(name, *memory, *disk, *replicas)
 }
 
+/// The name of a database's server, and its app if it is a team's that still exists. The database may be a record in a
+/// backup, or a removed one that has only its locale.
+pub(super) async fn server_of(
+    db: &impl GenericClient,
+    provider: &Provider,
+    database: &Resource,
+) -> Result<(Option<String>, Option<App>)> {
+    let name = store::team_servers::of_resource(db, provider, &database.external_id).await?;
+    let name = name.or(database.database_service().map(str::to_owned));
+    let server = super::list(db).await?.into_iter().find(|it| Some(&it.name) == name.as_ref());
+    Ok((name, server))
+}
+
 /// The options for a database that gets the data of `source`: its locale, its version, and a dedicated server of the
 /// same size if it has one.
 pub(crate) async fn options_like(
@@ -92,11 +107,9 @@ pub(crate) async fn options_like(
 ) -> Result<ServerOptions> {
     let locale = store::resources::locale(source).map(str::to_owned);
     let mut options = ServerOptions { locale, ..ServerOptions::default() };
-    // The source may be a record in a backup, or a removed one that has only its locale.
-    let name = store::team_servers::of_resource(db, provider, &source.external_id).await?;
-    let name = name.as_deref().or(source.database_service());
-    let servers = super::list(db).await?;
-    let Some(server) = servers.iter().find(|it| Some(it.name.as_str()) == name) else {
+    let (name, server) = server_of(db, provider, source).await?;
+    let name = name.as_deref();
+    let Some(server) = &server else {
         // The team's newest server may be older than the source, so the version is never left open.
         let templates = store::team_servers::templates(db, &provider.name).await?;
         let newest =
@@ -107,14 +120,29 @@ pub(crate) async fn options_like(
     };
     options.version = server.database_version().map(str::to_owned);
     if options.version.is_some() && server.server_kind() == Some(ServerKind::Dedicated) {
-        let size = size::of_server(db, server).await?;
-        options.dedicated = true;
-        (options.memory, options.disk) = (Some(size.memory), Some(size.disk));
-        // Three replicas are the default wherever they are possible.
-        let is_fixed = server.meta.contains_key(META_DATABASE_REPLICAS);
-        options.replicas = (is_fixed && size.replicas == 1).then_some(1);
+        let ServerOptions { version, locale, .. } = options;
+        return Ok(ServerOptions {
+            dedicated: true,
+            version,
+            locale,
+            ..size_of(db, server).await?
+        });
     }
     Ok(options)
+}
+
+/// The options that give a new server the size of this one.
+pub(super) async fn size_of(db: &impl GenericClient, server: &App) -> Result<ServerOptions> {
+    let size = size::of_server(db, server).await?;
+    // Three replicas are the default wherever they are possible.
+    let is_fixed = server.meta.contains_key(META_DATABASE_REPLICAS);
+    Ok(ServerOptions {
+        memory: Some(size.memory).filter(|it| *it > 0),
+        disk: Some(size.disk).filter(|it| *it > 0),
+        grow: Some(server.disk_grows()),
+        replicas: (is_fixed && size.replicas == 1).then_some(1),
+        ..ServerOptions::default()
+    })
 }
 
 /// Completes the request to a provider. `servers` is the result of [`start`](super::start).

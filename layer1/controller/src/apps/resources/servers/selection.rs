@@ -1,6 +1,6 @@
 //! Chooses the server for a new database, and creates it if the team has none.
 
-use controller_api::{App, Provider, ServerKind, ServerOptions};
+use controller_api::{App, Provider, Resource, ServerKind, ServerOptions};
 use kit_http::ApiError;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
@@ -28,6 +28,50 @@ pub(crate) async fn select(
     options: &ServerOptions,
     key: &str,
 ) -> Result<Placement> {
+    select_for(controller, provider, owner, options, key, Purpose::New).await
+}
+
+/// Like [`select`], for a move of `database`. A new server has `key` in its name, and is like the database's current
+/// one in everything that the options leave open.
+pub(crate) async fn select_target(
+    controller: &impl Backends,
+    provider: &Provider,
+    owner: &App,
+    options: &ServerOptions,
+    key: &str,
+    database: &Resource,
+) -> Result<Placement> {
+    select_for(controller, provider, owner, options, key, Purpose::Move(database)).await
+}
+
+/// Like [`select`], for a fork or a restore of `database`. A new server gets the settings of the database's.
+pub(crate) async fn select_for_copy(
+    controller: &impl Backends,
+    provider: &Provider,
+    owner: &App,
+    options: &ServerOptions,
+    key: &str,
+    database: &Resource,
+) -> Result<Placement> {
+    select_for(controller, provider, owner, options, key, Purpose::Copy(database)).await
+}
+
+/// What a server is selected for.
+#[derive(Clone, Copy)]
+enum Purpose<'a> {
+    New,
+    Move(&'a Resource),
+    Copy(&'a Resource),
+}
+
+async fn select_for(
+    controller: &impl Backends,
+    provider: &Provider,
+    owner: &App,
+    options: &ServerOptions,
+    key: &str,
+    purpose: Purpose<'_>,
+) -> Result<Placement> {
     if owner.is_system() || options::names_shared(provider, options) {
         return Ok(Placement::Shared);
     }
@@ -43,9 +87,15 @@ pub(crate) async fn select(
         return Ok(Placement::Shared);
     }
     engines::require_available(&client, provider).await?;
+    let mut inherited = ServerOptions::default();
+    if let Purpose::Move(database) = purpose
+        && let Some(server) = super::locate(&client, provider, &database.external_id).await?.app()
+    {
+        inherited = options::size_of(&client, server).await?;
+    }
     drop(client);
     templates.sort_by_key(|template| std::cmp::Reverse(version_of(template)));
-    let request = Request { provider, owner, options, key, templates };
+    let request = Request { provider, owner, options, key, purpose, inherited, templates };
     // The audit entry of a request belongs to the change that stores its resource.
     let app = audit_draft::scope(None, Box::pin(request.find_or_create(controller))).await?;
     Ok(Placement::Team(Box::new(Server::new(app, provider))))
@@ -76,6 +126,9 @@ struct Request<'a> {
     owner: &'a App,
     options: &'a ServerOptions,
     key: &'a str,
+    purpose: Purpose<'a>,
+    /// The defaults for the size of a new server.
+    inherited: ServerOptions,
     /// The newest version is first.
     templates: Vec<App>,
 }
@@ -162,13 +215,14 @@ impl Request<'_> {
 
     /// Adding a database never resizes a server that others use.
     async fn check_size(&self, db: &impl GenericClient, server: &App) -> Result<()> {
-        let ServerOptions { memory, disk, replicas, .. } = self.options;
-        if memory.is_none() && disk.is_none() && replicas.is_none() {
+        let ServerOptions { memory, disk, grow, replicas, .. } = self.options;
+        if memory.is_none() && disk.is_none() && grow.is_none() && replicas.is_none() {
             return Ok(());
         }
         let size = size::of_server(db, server).await?;
         if memory.is_none_or(|it| it == size.memory)
             && disk.is_none_or(|it| it == size.disk)
+            && grow.is_none_or(|it| it == server.disk_grows())
             && replicas.is_none_or(|it| it == size.replicas || size.replicas == 0)
         {
             return Ok(());
@@ -198,7 +252,7 @@ impl Request<'_> {
 
     /// The number of replicas, if it does not follow the number of hosts.
     fn fixed_replicas(&self) -> Option<u32> {
-        self.options.replicas.or(self.owner.is_preview().then_some(1))
+        self.options.replicas.or(self.inherited.replicas).or(self.owner.is_preview().then_some(1))
     }
 
     async fn choose_size(&self, controller: &impl Backends) -> Result<Size> {
@@ -208,9 +262,11 @@ impl Request<'_> {
             Some(replicas) => size::check_hosts(controller, replicas).await.map(|()| replicas)?,
             None => engines::server_count(controller).await?,
         };
+        let memory = self.options.memory.or(self.inherited.memory);
+        let disk = self.options.disk.or(self.inherited.disk);
         Ok(Size {
-            memory: self.options.memory.unwrap_or(size::requested(&template).0),
-            disk: size::choose_disk(controller, &template, self.options.disk, replicas).await?,
+            memory: memory.unwrap_or(size::requested(&template).0),
+            disk: size::choose_disk(controller, &template, disk, replicas).await?,
             replicas,
         })
     }
@@ -225,12 +281,22 @@ impl Request<'_> {
         }
         quotas::check_servers(change, team, size.total()).await?;
         let random = AppId::random();
+        let is_named_by_key = self.options.dedicated || matches!(self.purpose, Purpose::Move(_));
+        let grows_by_default = self.options.disk.is_none() && self.inherited.grow != Some(false);
+        let like = match self.purpose {
+            Purpose::New => None,
+            Purpose::Move(database) | Purpose::Copy(database) => {
+                options::server_of(change.tx(), self.provider, database).await?.1
+            }
+        };
         let new = NewServer {
-            uuid: if self.options.dedicated { self.key } else { random.as_str() },
+            like: like.as_ref(),
+            uuid: if is_named_by_key { self.key } else { random.as_str() },
             team,
             kind: self.kind(),
             size,
             has_fixed_replicas: self.fixed_replicas().is_some(),
+            grows: self.options.grow.unwrap_or(grows_by_default),
         };
         creation::create(change, self.template()?, &new).await
     }

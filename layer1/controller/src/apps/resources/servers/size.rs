@@ -1,7 +1,8 @@
 //! The memory, the disk and the replicas of a server: their limits, defaults and current values.
 
 use controller_api::{
-    App, DatabaseEngine, META_DATABASE_REPLICAS, Release, Resource, parse_volume_size,
+    App, DatabaseEngine, META_DATABASE_DISK, META_DATABASE_REPLICAS, Release, Resource,
+    parse_volume_size,
 };
 use host_api::ResourceKind;
 use kit_pg::GenericClient;
@@ -20,10 +21,7 @@ const PROCESS_VARIABLE: &str = "SIRENIA_PROCESS";
 const MAX_MEMORY: Bytes = Bytes::gib(1024);
 /// A server stops accepting writes before its volume is full, so a quarter of this is a reserve.
 const MIN_DISK: Bytes = Bytes::gib(2);
-const MAX_DISK: Bytes = Bytes::gib(16 * 1024);
-/// A volume is reserved at once. So by default it gets this fraction of a host's free space, up to a limit.
-const DEFAULT_DISK_FRACTION: u64 = 8;
-const MAX_DEFAULT_DISK: Bytes = Bytes::gib(10);
+pub(super) const MAX_DISK: Bytes = Bytes::gib(16 * 1024);
 
 /// The memory limit and the volume size of each replica, in bytes, and the number of replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,6 +105,12 @@ pub(super) fn apply(release: &mut Release, size: Size) {
     }
 }
 
+/// The size of a resized server's volumes; 0 if only its release states one. Growth without a restart cannot change
+/// the release.
+pub(crate) fn resized_disk(server: &App) -> u64 {
+    server.meta.get(META_DATABASE_DISK).and_then(|size| size.parse().ok()).unwrap_or(0)
+}
+
 /// The size that a server has, or will have after its running deployment.
 pub(crate) async fn of_server(db: &impl GenericClient, server: &App) -> Result<Size> {
     let id = store::apps::id(server)?;
@@ -126,6 +130,7 @@ pub(crate) async fn of_server(db: &impl GenericClient, server: &App) -> Result<S
         }
     };
     let (memory, disk) = requested(&release);
+    let disk = disk.max(resized_disk(server));
     Ok(Size { memory, disk, replicas: counts.get(process_of(&release)).copied().unwrap_or(0) })
 }
 
@@ -168,9 +173,7 @@ pub(super) async fn choose_disk(
     spaces.sort_unstable_by_key(|space| std::cmp::Reverse(*space));
     // The last replica gets the host with this much space.
     let last = spaces.iter().take(replicas as usize).next_back().map(|it| it.unsigned_abs());
-    let share = last.map_or(MAX_DEFAULT_DISK.0, |free| (free / DEFAULT_DISK_FRACTION) >> 30 << 30);
-    let default = setting.map_or(share.min(MAX_DEFAULT_DISK.0), i64::unsigned_abs);
-    let disk = wanted.unwrap_or(default.max(MIN_DISK.0));
+    let disk = wanted.unwrap_or(setting.map_or(0, i64::unsigned_abs).max(MIN_DISK.0));
     match last.filter(|free| disk > *free) {
         Some(free) => Err(Error::invalid(format!(
             "cannot create a database server with a volume of {}: only {} is available for each replica. Choose a \

@@ -85,13 +85,17 @@ async fn create(controller: &Controller, original: &Server, bytes: Option<u64>) 
     let template = store::apps::find(change.tx(), template).await?;
     let Size { memory, disk, .. } = size::of_server(change.tx(), &original.app).await?;
     let needed = bytes.map_or(disk, |bytes| bytes.saturating_mul(2).saturating_add(SPARE_DISK.0));
+    // A server that grows may have little more space than its data, which is too little for a load.
+    let most = if original.app.disk_grows() { disk.saturating_mul(2) } else { disk };
     let uuid = AppId::random();
     let new = NewServer {
         uuid: uuid.as_str(),
         team: original.app.team_name(),
         kind: ServerKind::Dedicated,
-        size: Size { memory, disk: disk.min(needed), replicas: 1 },
+        size: Size { memory, disk: most.min(needed), replicas: 1 },
         has_fixed_replicas: true,
+        like: Some(&original.app),
+        grows: false,
     };
     let mut app = creation::create(&mut change, &template, &new).await?;
     app.meta.insert(META_DRILL.to_owned(), "true".to_owned());
