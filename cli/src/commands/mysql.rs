@@ -12,6 +12,7 @@ pub(crate) enum Action {
     /// Open a MySQL console, or run the client with the given arguments
     Console(Console),
     Move(database::moves::Move),
+    Settings(database::settings::Settings),
     #[command(flatten)]
     Shared(database::Action),
 }
@@ -20,6 +21,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let db = Selection { engine: &MYSQL, name: args.db.as_deref() };
     match args.action {
         Action::Console(console) => console.run(db, context).await,
+        Action::Settings(args) => args.run(db, context).await,
         Action::Shared(action) => action.run(db, context).await,
         Action::Move(args) => database::moves::run(db, args, context).await,
     }

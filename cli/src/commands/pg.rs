@@ -24,6 +24,7 @@ pub(crate) enum Action {
     /// Attach a new database with a copy of another app's data
     Fork(fork::Args),
     Move(database::moves::Move),
+    Settings(database::settings::Settings),
     /// Manage the password of the app's database
     #[command(subcommand)]
     Credentials(credentials::Action),
@@ -78,6 +79,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         Action::Common(action) => action.run(db, context).await,
         Action::Move(args) => database::moves::run(db, args, context).await,
+        Action::Settings(args) => args.run(db, context).await,
         Action::Fork(args) => fork::run(args, db.name, context).await,
         Action::Credentials(action) => credentials::run(db, action, context).await,
         Action::Backups(args) => backups::run(args, db.name, context).await,
@@ -97,8 +99,7 @@ async fn run_tool(tool: Tool, db: Selection<'_>, context: &mut Context<'_>) -> R
         }
         Tool::Dump { quiet, format, file } => {
             let resolved = resolve(db, &controller, &app, Access::Read, context).await?;
-            let mut database = Database::new(&controller, &resolved).await?;
-            avoid_connection_limit(&POSTGRES, &controller, &app, &mut database.env).await;
+            let database = Database::new(&controller, &resolved).await?;
             let output = transfer::output_file(file, format == "plain", context)?;
             run_dump((&controller, &app), &database, &format, output, quiet, context).await
         }

@@ -131,6 +131,12 @@ pub struct DatabaseStatus {
     /// A later release of the same major version, which the server installs when it restarts.
     #[serde(skip_serializing_if = "is_default")]
     pub newer_version: String,
+    /// What the running server has for the settings that can be changed. Older drivers omit it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub settings: crate::settings::Values,
+    /// How many seconds ago the kernel last killed a process of the job for lack of memory.
+    #[serde(skip_serializing_if = "is_default")]
+    pub oom_kill_age: Option<u64>,
     pub user_exists: bool,
     pub read_write: bool,
 }
@@ -151,6 +157,9 @@ pub struct DatabaseConfig {
 pub struct DiskSpace {
     /// The bytes that can be written before the server restricts its databases.
     pub usable: u64,
+    /// The bytes that have to be freed before it lifts the restrictions. Version 0.5.0 does not report them.
+    #[serde(default)]
+    pub missing: u64,
 }
 
 /// A request for a new primary.

@@ -3,9 +3,12 @@
 
 mod backup;
 mod cluster;
+pub mod disk;
 pub mod driver;
+pub mod limits;
 pub mod provider;
 pub mod redis;
+pub mod settings;
 pub mod transfer;
 
 pub use backup::{

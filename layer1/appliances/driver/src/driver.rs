@@ -76,6 +76,7 @@ pub async fn start<E: Engine>(
         asked,
         server: stop.clone(),
         command: E::COMMAND,
+        oom_kills: crate::OomKills::watch(&stop),
         volume: volume.path().to_owned(),
     };
     let running = status::serve(&node, listener, api, &config.version)?;

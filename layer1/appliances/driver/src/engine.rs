@@ -7,6 +7,8 @@
 use std::error::Error;
 use std::future::Future;
 
+use appliance_api::settings::Values;
+
 /// A position in the database's log, in bytes or transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position(pub u64);
@@ -97,6 +99,11 @@ pub trait Engine: Send + 'static {
     /// The state of the running server. The driver calls this at least once a second, so a replica may also
     /// maintain its connection here. After an error, the driver repeats the last operation.
     fn report(&mut self) -> impl Future<Output = Result<Report, Self::Error>> + Send;
+
+    /// What the server had for the settings that a team can change, at its latest [`report`](Self::report).
+    fn settings(&self) -> Values {
+        Values::new()
+    }
 
     /// Waits until the server ends by itself. Never returns if none runs.
     fn ended(&mut self) -> impl Future<Output = Self::Error> + Send;

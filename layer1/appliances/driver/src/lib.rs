@@ -8,14 +8,18 @@ mod driver;
 mod engine;
 pub mod memory;
 mod neighbours;
+mod oom;
 mod server;
 mod state;
 mod status;
+mod tuning;
 mod version;
 mod volume;
 
 pub use driver::{Config, start};
 pub use engine::{Engine, Following, Leadership, Neighbour, Position, Report};
+pub use oom::OomKills;
 pub use sirenia::Setup;
+pub use tuning::Tuning;
 pub use version::Version;
 pub use volume::Volume;

@@ -13,8 +13,16 @@ const FALLBACK: Bytes = Bytes::gib(1);
 
 /// The memory that the server's buffers are sized for.
 pub fn budget() -> Bytes {
-    let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| total(&text));
-    plannable(limit(), machine)
+    plannable(limit(), machine())
+}
+
+/// The most memory that the job can get, which the limits of a team's server follow.
+pub fn capacity() -> Bytes {
+    limit().into_iter().chain(machine()).min().unwrap_or(FALLBACK)
+}
+
+fn machine() -> Option<Bytes> {
+    total(&fs::read_to_string("/proc/meminfo").ok()?)
 }
 
 /// The job's memory limit, if it has one.

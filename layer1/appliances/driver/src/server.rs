@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use appliance_api::settings::Values;
 use kit_backoff::Backoff;
 use kit_diagnostics::with_causes;
 use kit_tasks::Tasks;
@@ -54,6 +55,8 @@ pub(crate) struct Condition {
     pub report: Option<Report>,
     /// The replicas that have all that this server had at some moment since the order was carried out.
     pub copies: BTreeSet<PeerId>,
+    /// See [`Engine::settings`].
+    pub settings: Values,
     /// What prevents the newest order.
     pub problem: Option<String>,
 }
@@ -169,6 +172,7 @@ impl<E: Engine> Work<'_, E> {
                 has_data: report.position > Position(0) || has_data(self.engine, self.volume),
                 copies,
                 report: Some(report),
+                settings: self.engine.settings(),
                 problem: None,
             });
             tokio::select! {

@@ -77,7 +77,10 @@ async fn start_server(tasks: &Tasks) -> anyhow::Result<Running> {
     let packaged = packages::packaged_version().context("the package has no version")?;
     packaged.require(ENV.optional(VERSION_VARIABLE).as_deref())?;
     let ip = ENV.required("EXTERNAL_IP")?.parse().context("invalid EXTERNAL_IP")?;
+    // A shared server keeps the highest limit.
+    let memory = ENV.optional(VERSION_VARIABLE).map(|_| appliance_driver::memory::capacity().0);
     let config = member::Config {
+        max_connections: appliance_api::limits::mongodb_connections(memory.unwrap_or(u64::MAX)),
         service: ENV.required("FLYNN_MONGO")?,
         address: SocketAddr::new(ip, PORT),
         named: true,
@@ -99,6 +102,7 @@ async fn start_api(tasks: &Tasks) -> anyhow::Result<Running> {
     let packages = store.routes().merge(store.import_route(&password));
     kit_http::serve(tasks, listener, kit_http::finish(packages))?;
     let config = provider::Config {
+        is_team_server: ENV.optional(VERSION_VARIABLE).is_some(),
         service: ENV.required("FLYNN_MONGO")?,
         host: ENV.required("MONGO_HOST")?,
         port: PORT,

@@ -6,6 +6,7 @@
 mod api;
 mod control;
 mod guard;
+mod oplog;
 mod process;
 mod replica_set;
 
@@ -52,6 +53,8 @@ pub struct Config {
     /// The base URL at which the provider serves packages.
     pub provider: Option<String>,
     pub origin: Origin,
+    /// The limit for all clients together.
+    pub max_connections: u32,
     /// Further metadata of the instance, such as FLYNN_JOB_ID.
     pub meta: Vec<(String, String)>,
 }
@@ -78,6 +81,7 @@ struct Member {
     version: OnceLock<Version>,
     registry: watch::Sender<Registry>,
     status: watch::Sender<Status>,
+    oom_kills: appliance_driver::OomKills,
     /// The tasks that `POST /stop` ends.
     server: Tasks,
 }
@@ -113,6 +117,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
         version: OnceLock::new(),
         registry: watch::Sender::default(),
         status: watch::Sender::default(),
+        oom_kills: appliance_driver::OomKills::watch(&registration),
         server: node.child("server"),
     });
     member.report_not_running(None);

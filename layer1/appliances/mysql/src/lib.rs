@@ -14,13 +14,12 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 use appliance_api::VERSION_VARIABLE;
-use appliance_driver::{Setup, Version, Volume};
+use appliance_api::limits::{CONNECTIONS_VARIABLE, FIXED_CONNECTIONS};
+use appliance_driver::{Setup, Tuning, Version, Volume};
 use appliance_provider::{ENV, Secret};
 use kit_tasks::{Running, Tasks};
 
 const PORT: u16 = 3306;
-/// A tenth of all connections.
-const APP_CONNECTIONS: u16 = 100;
 
 /// The subcommands of `flynn-core mysql`.
 #[derive(Debug, clap::Subcommand)]
@@ -60,6 +59,7 @@ async fn start_server(tasks: &Tasks) -> anyhow::Result<Running> {
         service: service.clone(),
         port,
         volume: volume.path().to_owned(),
+        tuning: Tuning::from_env(ENV.0, appliance_api::settings::MARIADB)?,
         password: Secret(ENV.required("MYSQL_PWD")?),
     };
     let driver = appliance_driver::Config {
@@ -83,12 +83,15 @@ pub fn server_version() -> std::io::Result<Version> {
 }
 
 async fn start_api(tasks: &Tasks) -> anyhow::Result<Running> {
+    let is_fixed =
+        ENV.optional(CONNECTIONS_VARIABLE).is_some() || ENV.optional(VERSION_VARIABLE).is_none();
     let databases = provider::Databases {
         service: ENV.required("FLYNN_MYSQL")?,
         host: ENV.required("MYSQL_HOST")?,
+        tasks: tasks.clone(),
         port: PORT,
         password: Secret(ENV.required("MYSQL_PWD")?),
-        app_connections: ENV.number("APP_CONNECTIONS", APP_CONNECTIONS)?,
+        app_connections: is_fixed.then_some(ENV.number(CONNECTIONS_VARIABLE, FIXED_CONNECTIONS)?),
     };
     Ok(databases.start(appliance_provider::Config::from_env(ENV.0)?, tasks).await?)
 }

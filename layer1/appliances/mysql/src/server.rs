@@ -16,7 +16,8 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_driver::{Engine, Following, Leadership, Position, Report};
+use appliance_api::settings::{MARIADB, Values};
+use appliance_driver::{Engine, Following, Leadership, Position, Report, Tuning};
 use appliance_provider::Secret;
 use kit_tasks::Tasks;
 use kit_units::Bytes;
@@ -49,6 +50,7 @@ pub struct Config {
     pub volume: PathBuf,
     /// The password of the platform's accounts.
     pub password: Secret,
+    pub tuning: Tuning,
 }
 
 /// Why the server does not run, or not in its role.
@@ -129,6 +131,10 @@ struct Session {
     admitted: Option<Option<String>>,
     /// As a replica: the generation in which it connected to its upstream, and whether as the sync.
     link: Option<(u64, bool)>,
+    /// The size of the volume for which its limits were last set.
+    disk: u64,
+    /// Its settings that a team can change, once they were read.
+    settings: Values,
 }
 
 impl Mariadb {
@@ -160,6 +166,7 @@ impl Mariadb {
             if !self.data.is_usable() {
                 return Err(Error::Incomplete);
             }
+            self.session.disk = self.data.disk()?.1;
             self.data.configure(&self.config, demote)?;
             self.process = Some(Process::start(&self.data, demote)?);
             self.session.is_demoted = demote;
@@ -311,6 +318,17 @@ impl Engine for Mariadb {
         let position = self.position().await?.sequence;
         self.shared.set_position(position);
         let is_following = self.check_link(position).await?;
+        let (_, size) = self.data.disk()?;
+        if appliance_driver::disk::has_grown(self.session.disk, size) {
+            self.session.disk = size;
+            for limit in settings::disk_limits(size) {
+                self.read(&format!("SET GLOBAL {limit}")).await?;
+            }
+        }
+        if self.session.settings.is_empty() {
+            let rows = self.read("SHOW GLOBAL VARIABLES").await?;
+            self.session.settings = MARIADB.read(rows.iter().map(|row| (row.at(0), row.at(1))));
+        }
         let settings = self.row("SELECT @@read_only").await?;
         let connected = self.read("SHOW SLAVE HOSTS").await?;
         let connected: Vec<u32> =
@@ -323,6 +341,10 @@ impl Engine for Mariadb {
             has_account: true,
             replicas: self.shared.replicas(self.generation, &connected),
         })
+    }
+
+    fn settings(&self) -> Values {
+        self.session.settings.clone()
     }
 
     async fn ended(&mut self) -> Error {

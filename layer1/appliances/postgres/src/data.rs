@@ -63,10 +63,14 @@ impl DataDirectory {
 
     /// Whether the last server was shut down cleanly, as a primary or as a replica.
     pub(crate) fn was_shut_down(&self) -> Result<bool, ServerError> {
-        let path = self.path.join("global/pg_control");
-        let control = fs::read(&path).map_err(file_error("read", &path))?;
+        let control = self.read_control()?;
         // `ControlFileData.state` in pg_control.h: DB_SHUTDOWNED or DB_SHUTDOWNED_IN_RECOVERY.
         Ok([1_u32, 2].iter().any(|state| control.get(16..20) == Some(&state.to_ne_bytes()[..])))
+    }
+
+    pub(crate) fn read_control(&self) -> Result<Vec<u8>, ServerError> {
+        let path = self.path.join("global/pg_control");
+        fs::read(&path).map_err(file_error("read", &path))
     }
 
     /// Makes the next start that of a replica.

@@ -10,7 +10,6 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::ToSql;
 use tokio_postgres::{Client, Config, NoTls, Row, SimpleQueryMessage};
 
-use crate::disk_guard::IS_STOPPED;
 use crate::load::Target;
 use crate::locale::Locale;
 use crate::sql::{self, SqlError};
@@ -34,8 +33,8 @@ pub struct Connection {
 /// The limit on connections of a database's owner.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ConnectionLimit {
-    /// The limit for an app.
-    AtMost(u16),
+    /// For an app: this limit, or else the server's default.
+    App(Option<u16>),
     /// For the platform's own databases: no limit, and access to reserved connections.
     Platform,
 }
@@ -50,6 +49,7 @@ pub(crate) async fn create(
     locale: &Locale,
 ) -> Result<(), ApiError> {
     let client = connect(tasks, connection).await?;
+    crate::activity::allow_untracked_sessions(&client).await?;
     let Database { user, password, name } = database;
     let password = sql::literal(&password.0);
     let revoke = format!("REVOKE ALL ON DATABASE \"{name}\" FROM PUBLIC");
@@ -61,11 +61,11 @@ pub(crate) async fn create(
     // An interrupted request may have left the owner.
     order(&client, &format!("DROP ROLE IF EXISTS \"{user}\"")).await?;
     let limit = match connection_limit {
-        ConnectionLimit::AtMost(connections) => i32::from(connections),
-        ConnectionLimit::Platform => -1,
+        ConnectionLimit::App(fixed) => crate::connections::limit_statements(&client, user, fixed).await?,
+        ConnectionLimit::Platform => String::new(),
     };
     let role =
-        format!("CREATE ROLE \"{user}\" WITH LOGIN CONNECTION LIMIT {limit} PASSWORD {password}");
+        format!("CREATE ROLE \"{user}\" WITH LOGIN PASSWORD {password}; {limit}");
     order(&client, &role).await?;
     let made = async {
         if connection_limit == ConnectionLimit::Platform
@@ -125,31 +125,22 @@ async fn set_password(client: &Client, database: &Database) -> Result<(), ApiErr
     order(client, &format!("ALTER ROLE \"{}\" PASSWORD {password}", database.user)).await
 }
 
-pub(crate) async fn usage(client: &Client, name: &str) -> Result<ResourceUsage, ApiError> {
-    let question = format!(
-        "SELECT pg_database_size(oid), {IS_STOPPED}, datconnlimit = 0, \
+pub(crate) async fn usage(client: &Client, server: &str, name: &str) -> Result<ResourceUsage, ApiError> {
+    let question = "SELECT pg_database_size(oid), \
          split_part(current_setting('server_version'), ' ', 1), \
          (SELECT count(*) FROM pg_stat_activity WHERE usesysid = datdba AND backend_type = 'client backend'), \
-         (SELECT rolconnlimit FROM pg_roles WHERE pg_roles.oid = datdba) FROM pg_database WHERE datname = $1"
-    );
-    let found = rows(client, &question, &[&name]).await?;
+         (SELECT rolconnlimit FROM pg_roles WHERE pg_roles.oid = datdba) FROM pg_database WHERE datname = $1";
+    let found = rows(client, question, &[&name]).await?;
     let row = found.first().ok_or_else(|| ApiError::not_found("database not found"))?;
-    let stopped = "it is read-only, because it grew while the server's disk was nearly full. Free disk space on \
-         the host, enlarge a team's server with flynn resource resize, or drop or truncate tables after BEGIN READ WRITE";
-    let closed = "it refuses connections, because it kept growing after it was made read-only. Free disk \
-                  space on the host, enlarge a team's server with flynn resource resize, or have a cluster admin \
-                  drop or truncate tables from flynn -a SERVER pg psql";
-    let problem =
-        row.get::<_, bool>(1).then(|| if row.get(2) { closed } else { stopped }.to_owned());
     let connections = Connections {
-        open: row.get::<_, i64>(4).unsigned_abs(),
-        limit: row.get::<_, i32>(5).try_into().ok(),
+        open: row.get::<_, i64>(2).unsigned_abs(),
+        limit: row.get::<_, i32>(3).try_into().ok(),
         is_limit_shared: false,
     };
     Ok(ResourceUsage {
         bytes: row.try_get(0).unwrap_or(0),
-        problem: problem.or_else(|| connections.problem("pg")),
-        version: row.get(3),
+        problem: crate::connections::problem(client, server, name, connections).await?,
+        version: row.get(1),
         connections: Some(connections),
         ..ResourceUsage::default()
     })

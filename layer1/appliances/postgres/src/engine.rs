@@ -3,11 +3,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use appliance_driver::{Engine, Following, Leadership, Position, Report, memory};
+use appliance_api::limits;
+use appliance_api::settings::Values;
+use appliance_driver::{Engine, Following, Leadership, Position, Report, Tuning, disk, memory};
 use kit_tasks::Tasks;
 use kit_units::Bytes;
 use tokio_postgres::Client;
 
+use crate::capacity::Capacity;
 use crate::data::{DataDirectory, create_owned, remove_if_there};
 use crate::databases::Secret;
 use crate::replay::{self, Progress};
@@ -17,7 +20,7 @@ use crate::settings::Settings;
 use crate::sql::{self, SqlError};
 use crate::upstream::Upstream;
 use crate::{Account, AccountError};
-use crate::{extensions, session_guard, space};
+use crate::{connections, extensions, session_guard, space};
 
 /// How often a condition of a server is checked for which an operation waits.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -59,6 +62,7 @@ pub struct Config {
     pub trust_extensions: bool,
     /// The major version of a team's server. A shared server has none: it runs the version of its data.
     pub team_version: Option<u32>,
+    pub tuning: Tuning,
 }
 
 /// Why the server does not run, or not in its role.
@@ -97,6 +101,10 @@ pub enum PostgresError {
         "copying the database was aborted because the disk is nearly full; free up space on this host"
     )]
     SpaceExhausted,
+    #[error(
+        "the replica is restarting, because the primary's connection or lock limit has changed"
+    )]
+    CapacityChanged,
     #[error("cannot read the free space of the volume")]
     FreeSpace(#[source] std::io::Error),
 }
@@ -148,12 +156,22 @@ pub struct Postgres {
     tried: Approach,
     /// How often a replica was started since it last answered.
     starts_in_vain: u32,
+    /// What the server was last started with.
+    capacity: Capacity,
+    /// The size of the volume that its configuration was written for.
+    configured_disk: Bytes,
+    /// Its settings that a team can change, once they were read after that start.
+    settings: Values,
 }
 
 impl Postgres {
     /// A server that is not running yet. Its connections and its session guard are tasks of `tasks`.
     pub fn new(config: Config, tasks: &Tasks) -> Self {
         let socket_dir = config.socket_dir.to_string_lossy().into_owned();
+        if let Some(default) = config.tuning.memory.map(limits::database_connections) {
+            let guard = connections::run(tasks.clone(), socket_dir.clone(), config.port, default);
+            tasks.spawn_until_stop("connection limits", guard);
+        }
         let guard = session_guard::run(tasks.clone(), socket_dir, config.port);
         tasks.spawn_until_stop("session guard", guard);
         Self {
@@ -168,6 +186,9 @@ impl Postgres {
             approach: Approach::Stream,
             tried: Approach::Stream,
             starts_in_vain: 0,
+            capacity: Capacity::SHARED,
+            configured_disk: Bytes(0),
+            settings: Values::new(),
         }
     }
 
@@ -183,15 +204,28 @@ impl Postgres {
         Installation::for_volume(&self.config.volume, self.config.team_version)
     }
 
+    /// What the server must run with in its present role.
+    fn needed_capacity(&self) -> Result<Capacity, PostgresError> {
+        let data = self.data()?;
+        let configured = Capacity::configured(&self.config.tuning);
+        Ok(if data.is_replica() { configured.at_least(&data.read_control()?) } else { configured })
+    }
+
     /// Writes the configuration for a role. It is not in force yet.
     fn configure(&mut self, replication: &Replication) -> Result<(), PostgresError> {
+        if self.server.is_none() {
+            self.capacity = self.needed_capacity()?;
+        }
+        self.configured_disk = self.disk();
         let settings = Settings {
             port: self.config.port,
             socket_dir: self.config.socket_dir.to_string_lossy().into_owned(),
             id: self.config.id.clone(),
             version: self.installation()?.version,
             memory: memory::budget(),
-            disk: self.disk(),
+            disk: self.configured_disk,
+            capacity: self.capacity,
+            tuning: self.config.tuning.clone(),
         };
         (self.replication, self.revision) = (None, self.revision + 1);
         let text = settings.postgresql_conf(replication, self.revision);
@@ -217,6 +251,7 @@ impl Postgres {
             &self.config.socket_dir.join(format!(".s.PGSQL.{}.lock", self.config.port)),
         )?;
         self.local = None;
+        self.settings.clear();
         self.server = Some(Server::start(installation, &data).await?);
         Ok(())
     }
@@ -508,9 +543,16 @@ impl Engine for Postgres {
         } else if self.replication.as_ref() != Some(&wanted) {
             self.reconfigure(&wanted).await?;
         }
+        if self.capacity != self.needed_capacity()? {
+            tracing::info!("restarting the new primary with its own connection and lock limits");
+            self.stop_within(STOP_GRACE).await;
+            self.start_for_leading(&wanted).await?;
+            self.wait_for_answer().await?;
+        }
         crate::databases::close_shared(self.local().await?).await?;
         let password = self.config.password.clone();
-        Ok(sql::ensure_platform_user(self.local().await?, &password.0).await?)
+        let is_team_server = self.config.tuning.memory.is_some();
+        Ok(sql::ensure_platform_user(self.local().await?, &password.0, is_team_server).await?)
     }
 
     async fn follow(&mut self, following: &Following) -> Result<(), PostgresError> {
@@ -587,6 +629,20 @@ impl Engine for Postgres {
         }
         self.source.iter_mut().for_each(|source| source.startup.reset());
         self.starts_in_vain = 0;
+        if self.source.is_some() && self.capacity != self.needed_capacity()? {
+            // After the error, the driver repeats its last operation, which starts the server.
+            self.stop_within(STOP_GRACE).await;
+            return Err(PostgresError::CapacityChanged);
+        }
+        if disk::has_grown(self.configured_disk.0, self.disk().0)
+            && let Some(replication) = self.replication.clone()
+        {
+            self.reconfigure(&replication).await?;
+        }
+        if self.settings.is_empty() {
+            let socket_dir = self.config.socket_dir.to_string_lossy();
+            self.settings = sql::settings(&self.tasks, &socket_dir, self.config.port).await?;
+        }
         let is_following = self.source.is_some() && self.check_source().await?;
         let report = sql::report(self.local().await?).await?;
         let names = report.replicas.iter();
@@ -595,6 +651,10 @@ impl Engine for Postgres {
             Some((id.to_owned(), *position))
         });
         Ok(Report { is_following, replicas: replicas.collect(), ..report })
+    }
+
+    fn settings(&self) -> Values {
+        self.settings.clone()
     }
 
     async fn ended(&mut self) -> PostgresError {

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use appliance_api::VERSION_VARIABLE;
+use appliance_api::limits::{CONNECTIONS_VARIABLE, FIXED_CONNECTIONS};
+use appliance_api::settings::{POSTGRES, SettingError};
+use appliance_driver::Tuning;
 use appliance_provider::{ConfigError, Env};
 use kit_backup::age::{Identity, KeyError};
 use kit_storage::{Storage, StorageError};
@@ -15,9 +18,7 @@ use crate::{backup, peer};
 const DATABASE_PORT: u16 = 5432;
 const API_PORT: u16 = 3000;
 const SERVICE: &str = "postgres";
-/// A quarter of all connections, so that a few apps may leak connections at the same time.
-const APP_CONNECTIONS: u16 = 100;
-const BACKUP_KEEP_DAYS: u16 = 7;
+const BACKUP_KEEP_DAYS: (&str, u16) = controller_api::CONTINUOUS_BACKUP_KEEP_DAYS;
 const ARCHIVE_INTERVAL: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -28,6 +29,8 @@ pub enum EnvironmentError {
     Storage(#[from] StorageError),
     #[error(transparent)]
     Variable(#[from] ConfigError),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
     #[error("cannot read BACKUP_KEYS")]
     Keys(#[from] KeyError),
     #[error(transparent)]
@@ -64,7 +67,7 @@ fn team_version(env: &Env<impl Fn(&str) -> Option<String>>) -> Result<Option<u32
 }
 
 impl peer::Config {
-    /// Reads FLYNN_POSTGRES, EXTERNAL_IP, PGPASSWORD, PORT, HTTP_PORT, DATABASE_VERSION and the job's identity.
+    /// Reads FLYNN_POSTGRES, EXTERNAL_IP, PGPASSWORD, PORT, HTTP_PORT, DATABASE_VERSION, DATABASE_SETTINGS and the job's identity.
     pub fn from_env(get: impl Fn(&str) -> Option<String>) -> Result<Self, EnvironmentError> {
         let env = Env(get);
         let port = env.number("PORT", DATABASE_PORT)?;
@@ -80,6 +83,7 @@ impl peer::Config {
             password: Secret(env.required("PGPASSWORD")?),
             trust_extensions: true,
             team_version: team_version(&env)?,
+            tuning: Tuning::from_env(&env.0, POSTGRES)?,
             meta: env.job_meta(),
             version: "dev".to_owned(),
         })
@@ -95,7 +99,9 @@ impl provision::Config {
             api: appliance_provider::Config::from_env(&env.0)?,
             connection: connection(&env, &service)?,
             service,
-            app_connections: env.number("APP_CONNECTIONS", APP_CONNECTIONS)?,
+            app_connections: env
+                .optional(CONNECTIONS_VARIABLE)
+                .and(Some(env.number(CONNECTIONS_VARIABLE, FIXED_CONNECTIONS)?)),
             is_team_server: team_version(&env)?.is_some(),
         })
     }
@@ -114,7 +120,7 @@ impl backup::Config {
             keys: keys.split_whitespace().map(str::parse::<Identity>).collect::<Result<_, _>>()?,
             storage: Storage::new(&env.required("BACKUP_TO")?, Path::new("/"), &env.0)?,
             work_dir: PathBuf::from("/data"),
-            keep: DAY * u32::from(env.number("BACKUP_KEEP_DAYS", BACKUP_KEEP_DAYS)?),
+            keep: DAY * u32::from(env.number(BACKUP_KEEP_DAYS.0, BACKUP_KEEP_DAYS.1)?),
             base_interval: DAY,
             archive_interval: ARCHIVE_INTERVAL,
         })
@@ -145,6 +151,15 @@ mod tests {
         assert_eq!(config.meta, [("FLYNN_JOB_ID".to_owned(), "host1-x".to_owned())]);
         let error = peer::Config::from_env(lookup(&[("EXTERNAL_IP", "x")])).unwrap_err();
         assert_eq!(error.to_string(), "PGPASSWORD is not set");
+        let unsafe_setting = lookup(&[
+            ("EXTERNAL_IP", "x"),
+            ("PGPASSWORD", "secret"),
+            ("DATABASE_SETTINGS", r#"{"fsync": "off"}"#),
+        ]);
+        assert!(matches!(
+            peer::Config::from_env(unsafe_setting),
+            Err(EnvironmentError::Setting(_))
+        ));
     }
 
     #[test]

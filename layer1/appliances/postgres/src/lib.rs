@@ -7,7 +7,9 @@
 
 mod activity;
 pub mod backup;
+mod capacity;
 mod certificate;
+mod connections;
 mod data;
 mod databases;
 mod disk_guard;
@@ -21,6 +23,7 @@ mod logins;
 mod moves;
 mod orphans;
 pub mod peer;
+mod pool;
 pub mod provision;
 mod query_guard;
 mod removed;
@@ -36,6 +39,7 @@ mod space;
 mod sql;
 mod upstream;
 
+pub use appliance_driver::Tuning;
 pub use appliance_provider::{Account, AccountError};
 pub use environment::EnvironmentError;
 pub use server::ServerError;

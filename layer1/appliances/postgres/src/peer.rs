@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use appliance_driver::{Setup, Version, Volume};
+use appliance_driver::{Setup, Tuning, Version, Volume};
 use discoverd_api::Client;
 use kit_tasks::{Running, Tasks};
 
@@ -39,6 +39,7 @@ pub struct Config {
     pub trust_extensions: bool,
     /// The major version of a team's server. A shared server has none: it runs the version of its data.
     pub team_version: Option<u32>,
+    pub tuning: Tuning,
     /// Further metadata of the instance, such as FLYNN_JOB_ID.
     pub meta: Vec<(String, String)>,
     /// The version shown on the status page.
@@ -72,6 +73,7 @@ pub async fn start(config: Config, discoverd: Client, tasks: &Tasks) -> std::io:
         password: config.password,
         trust_extensions: config.trust_extensions,
         team_version: config.team_version,
+        tuning: config.tuning,
     };
     let settings = appliance_driver::Config {
         service: config.service,

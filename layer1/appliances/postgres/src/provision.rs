@@ -5,9 +5,9 @@ use std::path::Path;
 use appliance_api::provider::LOCALE_VARIABLE;
 pub use appliance_provider::Secret;
 use appliance_provider::{
-    Creation, Database, DatabaseLogin, DatabaseSession, Description, DirectoryFormat, Inventory,
-    LoginRequest, MoveStep, Output, Progress, Provider, Provisioned, RemovedResource,
-    ResourceUsage, Result, SlowQuery, space,
+    CopyMode, Creation, Database, DatabaseLogin, DatabaseSession, Description, DirectoryFormat,
+    Input, Inventory, LoginRequest, MoveStep, Output, Progress, Provider, Provisioned,
+    RemovedResource, ResourceUsage, Result, SlowQuery, space,
 };
 use kit_tasks::{Running, Tasks};
 use tokio_postgres::Client;
@@ -17,7 +17,7 @@ use crate::databases::{self, ConnectionLimit};
 use crate::load::Target;
 use crate::locale::Locale;
 use crate::logins::Change;
-use crate::{activity, dumps, logins, moves, removed, retired, revocation};
+use crate::{activity, disk_guard, dumps, logins, moves, removed, retired, revocation};
 
 const PASSWORD: &str = "PGPASSWORD";
 
@@ -29,8 +29,8 @@ pub struct Config {
     pub service: String,
     /// How the provider reaches the server.
     pub connection: Connection,
-    /// Most connections to one app's database.
-    pub app_connections: u16,
+    /// The connection limit of new databases, if an operator has replaced the server's default.
+    pub app_connections: Option<u16>,
     /// Whether the server belongs to a team, and is not the platform's.
     pub is_team_server: bool,
 }
@@ -64,7 +64,7 @@ impl Provisioner {
     ) -> Result<()> {
         let limit = match platform {
             true => ConnectionLimit::Platform,
-            false => ConnectionLimit::AtMost(self.config.app_connections),
+            false => ConnectionLimit::App(self.config.app_connections),
         };
         databases::create(&self.tasks, &self.config.connection, database, limit, locale).await
     }
@@ -94,6 +94,10 @@ impl Provider for Provisioner {
         DirectoryFormat { suffixes: &["toc.dat"], is_tree: false };
     const HAS_LOCALES: bool = true;
 
+    fn stream_format(&self) -> u32 {
+        moves::STREAM_FORMAT
+    }
+
     fn describe(&self) -> Description {
         Description::postgres()
     }
@@ -120,7 +124,10 @@ impl Provider for Provisioner {
 
     async fn usage(&self, resource: &Provisioned) -> Result<ResourceUsage> {
         let (_, name) = Database::parse_id(&resource.id)?;
-        databases::usage(&self.connect().await?, &name).await
+        let client = self.connect().await?;
+        let usage = databases::usage(&client, &self.config.service, &name).await?;
+        let problem = disk_guard::problem(&client, &self.config.connection, &name).await?;
+        Ok(ResourceUsage { problem: problem.or(usage.problem), ..usage })
     }
 
     async fn usable_space(&self) -> Option<u64> {
@@ -216,6 +223,25 @@ impl Provider for Provisioner {
         moves::run(self.target(), &Database::from_resource(resource, PASSWORD)?, step).await
     }
 
+    async fn export(
+        &self,
+        resource: &Provisioned,
+        mode: CopyMode,
+        output: &mut Output,
+    ) -> Result<()> {
+        let database = Database::from_resource(resource, PASSWORD)?;
+        moves::export(self.target(), &database, mode, output).await
+    }
+
+    async fn import(
+        &self,
+        resource: &Provisioned,
+        _mode: CopyMode,
+        input: &mut Input,
+    ) -> Result<Vec<String>> {
+        moves::import(self.target(), &Database::from_resource(resource, PASSWORD)?, input).await
+    }
+
     async fn reset(&self, resource: &Provisioned) -> Result<Vec<String>> {
         dumps::replace(self.target(), &Database::from_resource(resource, PASSWORD)?, None).await
     }
@@ -223,8 +249,11 @@ impl Provider for Provisioner {
     /// Also limits the connections of databases that were created without a limit.
     async fn maintain(&self) -> Result<()> {
         let client = self.connect().await?;
-        databases::limit_connections(&client, self.config.app_connections).await?;
+        let limit = self.config.app_connections.unwrap_or(appliance_api::limits::FIXED_CONNECTIONS);
+        databases::limit_connections(&client, limit).await?;
         dumps::drop_leftovers(self.target(), &client).await?;
+        activity::allow_untracked_sessions(&client).await?;
+        logins::confine_readers(self.target(), &client).await?;
         retired::drop_unused(&client).await
     }
 }

@@ -1,4 +1,5 @@
-//! Terminates a replica's sessions when it replays a new password: those of the role, and all in its database.
+//! Terminates a replica's sessions when it replays a new password: those of the role, and all in its database. It
+//! also terminates those in a database that a move has locked, or that was removed.
 //!
 //! The provider does this on the primary. A replica may be unreachable or behind at that time.
 
@@ -18,6 +19,11 @@ const TERMINATE: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity 
      WHERE usesysid NOT IN (SELECT oid FROM pg_roles WHERE rolsuper) AND EXISTS (\
        SELECT FROM unnest($1::oid[], $2::timestamptz[]) changes (role, changed_at), pg_database \
        WHERE oid = datid AND role IN (usesysid, datdba) AND backend_start < changed_at)";
+/// The server refuses new sessions by itself, and accepts them again as soon as it has replayed the unlocking.
+const TERMINATE_LOCKED: &str = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+     WHERE usesysid NOT IN (SELECT oid FROM pg_roles WHERE rolsuper) AND datid IN (\
+       SELECT d.oid FROM pg_database d JOIN pg_roles owner ON owner.oid = datdba \
+       WHERE NOT rolcanlogin AND (datconnlimit = 0 OR NOT datallowconn))";
 
 #[derive(Debug, Default)]
 struct Guard {
@@ -45,6 +51,7 @@ impl Guard {
         loop {
             let is_replica = sql::is_replica(&client).await?;
             if is_replica || self.was_replica {
+                with_timeout(client.query(TERMINATE_LOCKED, &[])).await?;
                 let rows = with_timeout(client.query(PASSWORDS, &[])).await?;
                 let current = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
                 let known = std::mem::replace(&mut self.passwords, current);

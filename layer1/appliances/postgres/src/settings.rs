@@ -1,11 +1,14 @@
 //! The text of the server's configuration files. Pure.
 
+use appliance_api::limits;
+use appliance_api::settings::MAX_LOCKS;
+use appliance_driver::Tuning;
 use kit_units::Bytes;
 
+use crate::capacity::{Capacity, TEAM_RESERVED_CONNECTIONS};
+use crate::connections;
 use crate::replication::{REVISION, Replication};
 
-/// The total number of connections. It does not follow the memory: a replica with fewer than its primary stops.
-const CONNECTIONS: u64 = 400;
 /// The file with certificate and key in the data directory.
 pub(crate) const TLS_FILE: &str = "tls.pem";
 /// The text of `pg_ident.conf`. The driver runs as root, and the server does not.
@@ -40,24 +43,22 @@ pub(crate) struct Settings {
     pub memory: Bytes,
     /// The size of the data volume.
     pub disk: Bytes,
+    pub capacity: Capacity,
+    pub tuning: Tuning,
 }
 
 impl Settings {
     /// The text of `postgresql.conf`. fsync and synchronous commits stay on. A server process tells its
     /// `revision` in the setting [`REVISION`].
     pub(crate) fn postgresql_conf(&self, replication: &Replication, revision: u64) -> String {
-        let Self { port, socket_dir, id, version, .. } = self;
-        let reserved = match *version {
-            HAS_RESERVED_CONNECTIONS.. => "reserved_connections = 50\n",
-            _ => "",
-        };
+        let Self { port, socket_dir, id, .. } = self;
+        let mut chosen = self.tuning.settings.clone();
+        chosen.remove(MAX_LOCKS);
         format!(
             "listen_addresses = '0.0.0.0'\n\
              port = {port}\n\
              unix_socket_directories = '{socket_dir}'\n\
-             max_connections = {CONNECTIONS}\n\
-             superuser_reserved_connections = 10\n\
-             {reserved}\
+             {limits}\
              {LOST_CLIENTS}\
              ssl = on\n\
              ssl_cert_file = '{TLS_FILE}'\n\
@@ -84,12 +85,32 @@ impl Settings {
              timezone = 'UTC'\n\
              cluster_name = 'flynn'\n\
              {disk}\
+             {chosen}\
              {replication}\
              {REVISION} = '{revision}'\n",
+            limits = self.limit_settings(),
+            chosen = chosen.lines(),
             memory = self.memory_settings(),
             disk = self.disk_settings(),
             replication = replication.settings(),
         )
+    }
+
+    /// Only a shared server has databases of the platform, whose owners get reserved connections.
+    fn limit_settings(&self) -> String {
+        let Capacity { connections: total, locks } = self.capacity;
+        let reserved = match (self.tuning.memory, self.version) {
+            (Some(memory), _) => format!(
+                "superuser_reserved_connections = {TEAM_RESERVED_CONNECTIONS}\n{} = {}\n",
+                connections::SETTING,
+                limits::database_connections(memory)
+            ),
+            (None, HAS_RESERVED_CONNECTIONS..) => {
+                "superuser_reserved_connections = 10\nreserved_connections = 50\n".to_owned()
+            }
+            (None, _) => "superuser_reserved_connections = 10\n".to_owned(),
+        };
+        format!("max_connections = {total}\n{MAX_LOCKS} = {locks}\n{reserved}")
     }
 
     /// Parallel queries exchange rows through shared memory. The part that is reserved at the start is not
@@ -105,7 +126,7 @@ impl Settings {
         let log = part(256, Bytes::mib(2), Bytes::mib(16));
         let cache = part(2, Bytes::mib(128), Bytes::gib(1024));
         let parallel = part(8, Bytes::mib(64), Bytes::gib(4));
-        let sort = part(2 * CONNECTIONS, Bytes::mib(4), Bytes::mib(64));
+        let sort = part(800, Bytes::mib(4), Bytes::mib(64));
         let maintenance = part(16, Bytes::mib(64), Bytes::gib(1));
         format!(
             "shared_buffers = {buffers}\n\
@@ -162,7 +183,9 @@ mod tests {
     fn text_with_disk(version: u32, memory: Bytes, disk: Bytes) -> String {
         let (socket_dir, id) = ("/run/x".to_owned(), "me".to_owned());
         let replication = Replication::Primary { sync: None, writable: true };
-        Settings { port: 5432, socket_dir, id, version, memory, disk }
+        let tuning = Tuning::default();
+        let capacity = Capacity::SHARED;
+        Settings { port: 5432, socket_dir, id, version, memory, disk, capacity, tuning }
             .postgresql_conf(&replication, 7)
     }
 

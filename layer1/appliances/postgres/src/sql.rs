@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use appliance_api::settings::{POSTGRES, Values};
 use appliance_driver::{Position, Report};
 use kit_tasks::Tasks;
 use tokio_postgres::{Client, Config, NoTls};
@@ -13,6 +14,9 @@ use crate::replication::REVISION;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a promotion may take. The server replays what it has received first.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(600);
+/// A team can have statements logged, and reads that log. Those of the platform have passwords, so its sessions turn
+/// that off.
+const UNLOGGED: [&str; 2] = ["log_min_duration_statement=-1", "log_lock_waits=off"];
 
 /// Why a query failed.
 #[derive(Debug, thiserror::Error)]
@@ -34,10 +38,28 @@ pub(crate) async fn connect_local(
     socket_dir: &str,
     port: u16,
 ) -> Result<Client, SqlError> {
+    let mut config = local_config(socket_dir, port);
+    config.options(UNLOGGED.map(|setting| format!("-c {setting}")).join(" "));
+    connect(tasks, config).await
+}
+
+fn local_config(socket_dir: &str, port: u16) -> Config {
     let mut config = Config::new();
     config.host_path(socket_dir).port(port).user("postgres").dbname("postgres");
     config.application_name("flynn-postgres");
-    connect(tasks, config).await
+    config
+}
+
+/// The local server's settings that a team can change, from a session that overrides none.
+pub(crate) async fn settings(
+    tasks: &Tasks,
+    socket_dir: &str,
+    port: u16,
+) -> Result<Values, SqlError> {
+    let client = connect(tasks, local_config(socket_dir, port)).await?;
+    let query = "SELECT name, setting FROM pg_settings WHERE setting IS NOT NULL";
+    let rows = with_timeout(client.query(query, &[])).await?;
+    Ok(POSTGRES.read(rows.iter().map(|row| (row.get(0), row.get(1)))))
 }
 
 /// Connects and drives the connection in a task.
@@ -65,18 +87,24 @@ pub(crate) async fn connect_until(
     Ok(client)
 }
 
-/// Creates the platform's superuser, or sets its password. The server logs no such statement at its default
-/// settings. It does not wait for replicas, which may need this account to connect.
-pub(crate) async fn ensure_platform_user(client: &Client, password: &str) -> Result<(), SqlError> {
+/// Creates the platform's superuser, or sets its password. It does not wait for replicas, which may need this
+/// account to connect.
+pub(crate) async fn ensure_platform_user(
+    client: &Client,
+    password: &str,
+    is_team_server: bool,
+) -> Result<(), SqlError> {
     let exists =
         with_timeout(client.query_opt("SELECT 1 FROM pg_roles WHERE rolname = 'flynn'", &[]))
             .await?;
     let verb = if exists.is_some() { "ALTER" } else { "CREATE" };
     let attributes = "SUPERUSER CREATEDB CREATEROLE REPLICATION LOGIN";
     let password = literal(password);
+    let unlogged = UNLOGGED.map(|setting| format!("ALTER ROLE flynn SET {setting};")).concat();
+    let unlogged = if is_team_server { unlogged.as_str() } else { "" };
     let order = format!(
         "BEGIN READ WRITE; SET LOCAL synchronous_commit = local; \
-         {verb} ROLE flynn WITH {attributes} PASSWORD {password}; COMMIT"
+         {verb} ROLE flynn WITH {attributes} PASSWORD {password}; {unlogged} COMMIT"
     );
     with_timeout(client.batch_execute(&order)).await
 }

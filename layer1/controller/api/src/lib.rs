@@ -54,12 +54,14 @@ mod hold;
 pub mod host_aliases;
 mod job;
 mod job_builder;
+mod kept_copy;
 mod limit_text;
 mod limits;
 mod log;
 mod maintenance;
 pub mod managed_variables;
 mod metrics;
+mod move_progress;
 mod names;
 mod operation;
 mod port;
@@ -80,6 +82,7 @@ mod run_settings;
 mod scaling;
 mod scaling_text;
 mod schedule;
+mod server_name;
 mod service;
 mod shared_database;
 mod shared_variable;
@@ -202,7 +205,7 @@ pub use group::{
     Group, GroupMember, InvalidShortName, MAX_GROUP_MEMBERS, MAX_SHORT_NAMES, Membership,
     MembershipChange, MembershipUpdate, NewGroup, short_name,
 };
-pub use hold::{CONTINUOUS_BACKUP_APP, Hold};
+pub use hold::{CONTINUOUS_BACKUP_APP, CONTINUOUS_BACKUP_KEEP_DAYS, Hold};
 pub use host_aliases::{HostAliasesChange, MAX_HOST_ALIASES};
 pub use job::{
     Job, JobState, JobUuid, NewJob, Partition, SCHEDULER_TURN, SchedulerTurn, WaitReason,
@@ -211,6 +214,7 @@ pub use job_builder::{
     BuildJobError, JobBuilder, META_APP, META_APP_NAME, META_FORMATION, META_NAME, META_PREFIX,
     META_RELEASE, META_TYPE, is_platform_job_meta, reserved, with_defaults,
 };
+pub use kept_copy::{KeptCopy, KeptReason, PurgeRequest};
 pub use limit_text::{Limit, LimitError, parse_limit};
 pub use limits::{LimitTooLow, limits_too_low};
 pub use log::{LogSearchEvent, RouterLog};
@@ -220,6 +224,7 @@ pub use maintenance::{
 pub use metrics::{
     AppMetrics, MAX_HISTORY_SECONDS, MetricsPush, MetricsPushSettings, RouteRequests, Temporality,
 };
+pub use move_progress::MoveProgress;
 pub use names::UnknownName;
 pub use operation::{
     Operation, OperationKind, OperationMessage, OperationRequest, OperationStatus, PasswordCopies,
@@ -273,9 +278,9 @@ pub use sso::{
 };
 pub use stopped_copy::StoppedCopy;
 pub use team_server::{
-    META_DATABASE_PROVIDER, META_DATABASE_REPLICAS, META_DATABASE_SERVER, META_DATABASE_TEMPLATE,
-    META_DATABASE_VERSION, ServerKind, ServerOptions, TeamServer, TeamServerChange, resource_alias,
-    server_provider_url,
+    GrowthLimit, META_DATABASE_DISK, META_DATABASE_FIXED_DISK, META_DATABASE_PROVIDER, META_DATABASE_REPLICAS,
+    META_DATABASE_SERVER, META_DATABASE_TEMPLATE, META_DATABASE_VERSION, ServerKind, ServerOptions,
+    ServerSpace, TeamServer, TeamServerChange, resource_alias, server_provider_url,
 };
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use trust::{NewTrustRule, TokenExchange, TrustRule};
@@ -297,6 +302,7 @@ pub use appliance_api::provider::{
     SessionSelection, SlowQuery, TunnelClient,
 };
 pub use appliance_api::redis::{RedisSettings, RedisSettingsChange};
+pub use appliance_api::settings::{ServerSetting, ServerSettings, ServerSettingsChange};
 pub use appliance_api::transfer::{Event as TransferEvent, REASON_STATEMENT_FAILED, Transfer};
 pub use host_api::JobFile as ReleaseFile;
 pub use host_api::{

@@ -40,7 +40,9 @@ pub(super) fn router(member: &Arc<Member>) -> Router {
 }
 
 async fn status(State(member): Shared) -> Json<StatusBody> {
-    Json(member.status.borrow().clone())
+    let mut body = member.status.borrow().clone();
+    body.database.oom_kill_age = member.oom_kills.seconds_ago();
+    Json(body)
 }
 
 async fn stop(State(member): Shared) {

@@ -156,6 +156,8 @@ impl Control<'_> {
                     .and_then(available_update)
                     .map(|it| it.to_string())
                     .unwrap_or_default(),
+                settings: appliance_api::settings::Values::new(),
+                oom_kill_age: None,
                 user_exists: position.is_some(),
                 read_write: role == "primary",
                 ..DatabaseStatus::default()

@@ -8,7 +8,7 @@ use std::{fs, io};
 
 use anyhow::{Context as _, bail, ensure};
 use appliance_api::driver::api_url;
-use appliance_driver::{disk, memory};
+use appliance_driver::memory;
 use appliance_provider::tool;
 use kit_backoff::Backoff;
 use rustix::process::{Pid, Signal, kill_process};
@@ -17,7 +17,7 @@ use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::control::Restart;
-use super::{META_ID, Member, REPLICA_SET, control, guard, meta, name_service};
+use super::{META_ID, Member, REPLICA_SET, control, guard, meta, name_service, oplog};
 use crate::extjson::text;
 use crate::packages::{TUNABLES, available_update, check_cpu, installed_version};
 
@@ -30,8 +30,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(170);
 const DATA: &str = "db";
 const DISCARDED: &str = "db.discarded";
 const MIB: u64 = 1 << 20;
-/// The smallest and the largest operation log. It gets an eighth of the volume, when it is created.
-const OPLOG_MIB: (u64, u64) = (128, 990);
 /// The id of the one informational log line that is kept. Others, such as slow queries, contain the data of apps.
 const STATE_TRANSITION: u64 = 21358;
 const PARAMETERS: [&str; 6] = [
@@ -78,6 +76,7 @@ async fn run(member: &Member) -> anyhow::Result<()> {
             () = member.server.stopping() => Ok(None),
             error = control::run(member) => Err(error),
             () = guard::run(member) => Ok(None),
+            () = oplog::follow_volume(member) => Ok(None),
         };
         stop(&mut child).await;
         if matches!(result, Err(Restart::TooStale)) {
@@ -167,8 +166,8 @@ fn command(member: &Member, program: &Path) -> io::Result<Command> {
     command.arg("--dbpath").arg(data).arg("--keyFile").arg(key);
     command.args(["--replSet", REPLICA_SET, "--port", &config.address.port().to_string()]);
     command.args(["--bind_ip_all", "--nounixsocket", "--quiet"]);
-    let oplog = (disk::free_and_size(&config.volume)?.1 / 8 / MIB).clamp(OPLOG_MIB.0, OPLOG_MIB.1);
-    command.args(["--oplogSize", &oplog.to_string(), "--maxConns", "3000"]);
+    command.args(["--oplogSize", &oplog::size_in_mib(member)?.to_string()]);
+    command.args(["--maxConns", &config.max_connections.to_string()]);
     let cache = cache_size(memory::budget().0) as f64 / (1024 * MIB) as f64;
     command.args(["--wiredTigerCacheSizeGB", &format!("{cache:.2}")]);
     command.args(PARAMETERS.iter().flat_map(|parameter| ["--setParameter", parameter]));

@@ -88,7 +88,7 @@ impl Data {
         let server_id = stored.filter(|_| !demote).unwrap_or_else(new_server_id);
         self.write(SERVER_ID, &server_id.to_string())?;
         let (memory, (_, disk)) = (memory::budget().0, self.disk()?);
-        self.write("my.cnf", &settings::my_cnf(&self.root, config.port, server_id, memory, disk))?;
+        self.write("my.cnf", &settings::my_cnf(&self.root, config, server_id, memory, disk))?;
         self.write("init.sql", &accounts::init_sql(&config.password))?;
         if self.read(TLS)?.is_none_or(|pem| Identity::from_pem(&pem, &pem).is_err()) {
             let validity = Validity::starting(SystemClock::start().wall(), CERTIFICATE_VALIDITY);
@@ -226,7 +226,7 @@ impl Data {
         remove_tree(&self.root)
     }
 
-    fn disk(&self) -> Result<(u64, u64), Error> {
+    pub(super) fn disk(&self) -> Result<(u64, u64), Error> {
         disk::free_and_size(&self.volume).map_err(cannot("read the free space of the volume"))
     }
 

@@ -2,9 +2,11 @@
 
 use std::path::Path;
 
+use appliance_api::limits;
 use appliance_driver::disk;
 use kit_units::Bytes;
 
+use super::Config;
 use crate::installed;
 use crate::wire::MAX_MESSAGE;
 
@@ -15,18 +17,37 @@ pub(super) fn redo_log_size(disk: u64) -> u64 {
     (disk / 200 / MIB).clamp(32, 512) * MIB
 }
 
+/// The limits that follow the size of the disk, and that a running server can change.
+pub(super) fn disk_limits(disk: u64) -> [String; 2] {
+    [
+        format!("max_binlog_total_size = {}", (disk / 20 / MIB).clamp(256, 16384) * MIB),
+        format!("max_tmp_total_space_usage = {}", disk / 4 / MIB * MIB),
+    ]
+}
+
 /// The memory of one session. A larger query fails, instead of getting the whole server killed at the job's `limit`.
 fn session_memory(memory: u64, limit: Option<Bytes>) -> u64 {
     (memory / 4).max(1024 * MIB).min(limit.map_or(u64::MAX, |limit| limit.0 / 2))
 }
 
 /// `root` is the directory `db`; `memory` and `disk` are the bytes that the server may plan with.
-pub(super) fn my_cnf(root: &Path, port: u16, server_id: u32, memory: u64, disk: u64) -> String {
+pub(super) fn my_cnf(
+    root: &Path,
+    config: &Config,
+    server_id: u32,
+    memory: u64,
+    disk: u64,
+) -> String {
+    let Config { port, tuning, .. } = config;
+    let connections = limits::mariadb_connections(tuning.memory.unwrap_or(u64::MAX));
+    let user_connections = tuning.memory.map_or(0, limits::database_connections);
+    let settings = tuning.settings.lines();
     let (root, base) = (root.display(), installed("").display().to_string());
     let buffer_pool = (memory / 2 / MIB).max(32);
     let session_memory = session_memory(memory, appliance_driver::memory::limit());
-    let (redo_log, binary_logs) = (redo_log_size(disk), (disk / 20).clamp(256 * MIB, 16384 * MIB));
-    let (temporary_tables, temporary_files) = (disk::reserve(disk) / 2 / MIB, disk / 4);
+    let redo_log = redo_log_size(disk);
+    let [binary_logs, temporary_files] = disk_limits(disk);
+    let temporary_tables = disk::reserve(disk) / 2 / MIB;
     let forever = u64::MAX;
     format!(
         "# Written at each start.
@@ -58,14 +79,16 @@ innodb_snapshot_isolation = OFF
 log_bin_trust_function_creators = ON
 local_infile = OFF
 
-max_connections = 1000
+{settings}
+max_user_connections = {user_connections}
+max_connections = {connections}
 # With these, the server stays within a job's default limit of open files.
 table_open_cache = 2000
 table_open_cache_instances = 1
 max_allowed_packet = {MAX_MESSAGE}
 max_session_mem_used = {session_memory}
 maximum_max_session_mem_used = {session_memory}
-max_tmp_total_space_usage = {temporary_files}
+{temporary_files}
 innodb_temp_data_file_path = ibtmp1:12M:autoextend:max:{temporary_tables}M
 innodb_buffer_pool_size = {buffer_pool}M
 innodb_buffer_pool_size_max = {buffer_pool}M
@@ -106,7 +129,7 @@ log_slave_updates = ON
 binlog_format = ROW
 binlog_annotate_row_events = OFF
 max_binlog_size = 64M
-max_binlog_total_size = {binary_logs}
+{binary_logs}
 binlog_expire_logs_seconds = 172800
 slave_connections_needed_for_purge = 0
 relay_log = {root}/relay/relay

@@ -9,6 +9,7 @@ mod newer;
 mod reader;
 mod resources;
 mod revocation;
+mod settings;
 mod support;
 mod swaps;
 mod version;

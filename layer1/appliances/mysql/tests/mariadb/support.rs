@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use appliance_api::provider::{ProviderClient, Provisioned};
-use appliance_driver::{Engine as _, Leadership, Neighbour};
+use appliance_driver::{Engine as _, Leadership, Neighbour, Tuning};
 use appliance_mysql::provider::Databases;
 use appliance_mysql::server::{Config, Mariadb};
 use appliance_mysql::wire::{Connection, SqlError};
@@ -37,12 +37,17 @@ pub(crate) fn volume() -> tempfile::TempDir {
 }
 
 pub(crate) fn server(id: &str, volume: &Path, tasks: &Tasks) -> (Mariadb, Neighbour) {
+    tuned_server(id, volume, Tuning::default(), tasks)
+}
+
+fn tuned_server(id: &str, volume: &Path, tuning: Tuning, tasks: &Tasks) -> (Mariadb, Neighbour) {
     let (id, port, password) = (id.to_owned(), free_port(), Secret(PASSWORD.to_owned()));
     let config = Config {
         id: id.clone(),
         service: "mariadb".to_owned(),
         port,
         volume: volume.into(),
+        tuning,
         password,
     };
     (Mariadb::new(config, tasks).unwrap(), Neighbour { id, host: "127.0.0.1".to_owned(), port })
@@ -81,7 +86,7 @@ pub(crate) async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
 
 /// One server and its provider.
 pub(crate) struct Platform {
-    engine: Mariadb,
+    pub(crate) engine: Mariadb,
     pub(crate) server: Neighbour,
     pub(crate) http: kit_http::Client,
     pub(crate) provider: ProviderClient,
@@ -90,15 +95,20 @@ pub(crate) struct Platform {
 
 impl Platform {
     pub(crate) async fn start(volume: &Path) -> Self {
+        Self::start_tuned(volume, Tuning::default()).await
+    }
+
+    pub(crate) async fn start_tuned(volume: &Path, tuning: Tuning) -> Self {
         let tasks = Tasks::root("test");
-        let (mut engine, server) = server("one", volume, &tasks);
+        let (mut engine, server) = tuned_server("one", volume, tuning.clone(), &tasks);
         engine.lead(&Leadership { generation: 1, sync: None, writable: true }).await.unwrap();
         let databases = Databases {
             service: "mariadb".to_owned(),
             host: server.host.clone(),
             port: server.port,
+            tasks: tasks.clone(),
             password: Secret(PASSWORD.to_owned()),
-            app_connections: APP_CONNECTIONS,
+            app_connections: tuning.memory.is_none().then_some(APP_CONNECTIONS),
         };
         let config = appliance_provider::Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),

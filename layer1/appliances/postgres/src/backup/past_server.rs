@@ -198,6 +198,7 @@ async fn unpack(dir: &Path, account: Account) -> Result<DataDirectory, BackupErr
     Ok(data)
 }
 
+/// Without `hot_standby`, the server replays the log of a primary with any connection and lock limits.
 fn settings(socket_dir: &str, time: DateTime<Utc>) -> String {
     format!(
         "listen_addresses = ''\n\

@@ -1,6 +1,6 @@
 //! PostgreSQL keeps the promises of an engine.
 
-use appliance_driver::{Neighbour, conformance};
+use appliance_driver::{Neighbour, Tuning, conformance};
 use appliance_postgres::engine::{Config, Postgres};
 use appliance_postgres::provision::Secret;
 use kit_tasks::Tasks;
@@ -24,13 +24,13 @@ impl Subject {
     pub(crate) fn volume(&self, id: &str) -> &tempfile::TempDir {
         &self.volumes[IDS.iter().position(|known| *known == id).unwrap()]
     }
-}
 
-impl conformance::Subject for Subject {
-    type Engine = Postgres;
-    type Error = tokio_postgres::Error;
-
-    fn server(&self, id: &str) -> (Postgres, Neighbour) {
+    pub(crate) fn tuned_server(
+        &self,
+        id: &str,
+        tuning: Tuning,
+        tasks: &Tasks,
+    ) -> (Postgres, Neighbour) {
         let volume = self.volume(id);
         let port = free_port();
         let config = Config {
@@ -43,9 +43,19 @@ impl conformance::Subject for Subject {
             password: Secret(PASSWORD.to_owned()),
             trust_extensions: false,
             team_version: None,
+            tuning,
         };
         let at = Neighbour { id: id.to_owned(), host: "127.0.0.1".to_owned(), port };
-        (Postgres::new(config, &self.tasks), at)
+        (Postgres::new(config, tasks), at)
+    }
+}
+
+impl conformance::Subject for Subject {
+    type Engine = Postgres;
+    type Error = tokio_postgres::Error;
+
+    fn server(&self, id: &str) -> (Postgres, Neighbour) {
+        self.tuned_server(id, Tuning::default(), &self.tasks)
     }
 
     fn kill(&self, server: &Neighbour) {

@@ -18,6 +18,8 @@ mod replicas;
 mod restore;
 mod revocation;
 mod server;
+mod settings;
 mod single_server;
+mod streams;
 mod support;
 mod team_server;

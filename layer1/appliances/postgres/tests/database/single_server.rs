@@ -196,7 +196,7 @@ pub(crate) async fn provisioner_of(
         },
         service: "postgres".to_owned(),
         connection: connection(port),
-        app_connections: APP_CONNECTIONS,
+        app_connections: (!is_team_server).then_some(APP_CONNECTIONS),
         is_team_server,
     };
     let api = provision::start(config, tasks).await.unwrap();

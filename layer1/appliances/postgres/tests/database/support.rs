@@ -44,6 +44,7 @@ pub(crate) fn config(volume: &Path, port: u16) -> peer::Config {
         password: provision::Secret(PASSWORD.to_owned()),
         trust_extensions: false,
         team_version: None,
+        tuning: appliance_driver::Tuning::default(),
         meta: Vec::new(),
         version: "test".to_owned(),
     }

@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
+use appliance_api::limits::redis_connections;
 use appliance_api::redis::{self, EVENT_CLASSES, EVENTS_VARIABLE, POLICIES, POLICY_VARIABLE};
 use appliance_provider::{Account, Env, Secret};
 use kit_units::Bytes;
@@ -107,7 +108,7 @@ impl Config {
             appendonly yes
             appendfsync everysec
             shutdown-on-sigterm nosave force
-            maxclients 9000
+            maxclients {max_clients}
             maxmemory {max_memory}
             maxmemory-policy {eviction}
             notify-keyspace-events \"{keyspace_events}\"
@@ -119,6 +120,7 @@ impl Config {
             ",
             app_hash = hash(&self.password),
             admin_hash = hash(admin_password),
+            max_clients = redis_connections(self.memory.0),
             max_memory = self.max_memory().0,
             replica_buffer = self.memory.0 / 8,
         )

@@ -6,7 +6,7 @@ mod empty;
 pub(crate) mod servers;
 pub(crate) mod spread;
 
-use appliance_api::driver::{AloneRequest, FailoverRequest};
+use appliance_api::driver::{AloneRequest, DatabaseStatus, FailoverRequest};
 use axum::extract::Path;
 use controller_api::{DatabaseCluster, DatabaseServer, Resource};
 use kit_http::{ApiError, ClientError, Json};
@@ -115,6 +115,16 @@ pub(crate) async fn describe(
     service: &str,
 ) -> Option<DatabaseCluster> {
     Some(Chain::read(discoverd, service).await.ok()??.describe().await)
+}
+
+/// What the servers of a database that respond report about themselves.
+pub(crate) async fn statuses(
+    discoverd: Option<&discoverd_api::Client>,
+    service: &str,
+) -> Vec<DatabaseStatus> {
+    let Some(discoverd) = discoverd else { return Vec::new() };
+    let Ok(Some(chain)) = Chain::read(discoverd, service).await else { return Vec::new() };
+    chain.reachable().await.into_iter().map(|(_, status)| status.database).collect()
 }
 
 /// The status of a replicated database if it has had a failover. The servers of others are not queried.

@@ -27,15 +27,19 @@ pub(crate) async fn get(
     let description = description.ok_or_else(|| {
         Error::invalid(format!("provider {} does not describe its resources", provider.name))
     })?;
-    let (usage, servers) = tokio::join!(
+    let (usage, servers, team_server) = tokio::join!(
         client.usage(&provisioned),
-        databases::describe_servers(&controller, &resource)
+        databases::describe_servers(&controller, &resource),
+        Box::pin(super::servers::endpoints::of_resource(&controller, &resource))
     );
+    let team_server = team_server?;
+    let memory = super::servers::memory::problem(&controller, &resource).await?;
     let mut usage = usage.unwrap_or_else(|error| ResourceUsage {
         engine: description.engine,
-        problem: Some(provisioning::without_credentials(&provider, &reason(&error))),
+        problem: memory.clone().or(Some(provisioning::without_credentials(&provider, &reason(&error)))),
         ..ResourceUsage::default()
     });
+    usage.problem = usage.problem.or(memory);
     let db = controller.client().await?;
     usage.backed_up_at = store::events::last_backup_of(&db, &[id.as_str()]).await?;
     usage.problem = usage.problem.or(super::operations::problem(&db, &id).await?);
@@ -49,7 +53,15 @@ pub(crate) async fn get(
     }
     let variables = url_variables(&db, &app, &resource, password).await?;
     let provider = provider.name;
-    Ok(Json(ResourceInfo { id: resource.id, provider, usage, variables, shared_with, servers }))
+    Ok(Json(ResourceInfo {
+        id: resource.id,
+        provider,
+        usage,
+        variables,
+        shared_with,
+        servers,
+        team_server,
+    }))
 }
 
 /// Finds URLs by their password, because users add options to them.

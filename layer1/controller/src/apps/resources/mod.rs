@@ -7,7 +7,9 @@ pub(crate) mod dumps;
 pub(crate) mod engines;
 pub(crate) mod foreign;
 pub(crate) mod info;
+pub(crate) mod kept;
 pub(crate) mod logins;
+pub(crate) mod move_copy;
 pub(crate) mod moves;
 pub(crate) mod operations;
 pub(crate) mod providers;
@@ -21,7 +23,7 @@ pub(crate) mod tunnel;
 
 use axum::extract::Path;
 use controller_api::{
-    App, EventType, Provider, RemovedResource, Resource, ResourceReq, ResourceUsage, Role,
+    App, EventType, Provider, Resource, ResourceReq, ResourceUsage, Role,
     ServerOptions,
 };
 use kit_http::{ClientError, ErrorCode, Json, Query};
@@ -158,25 +160,6 @@ async fn prepare(
     Ok(placement)
 }
 
-/// `GET /providers/P/removed-resources`
-pub(crate) async fn list_removed(
-    controller: Controller,
-    caller: Caller,
-    Path(provider): Path<String>,
-) -> Result<Json<Vec<RemovedResource>>> {
-    let provider = store::providers::find(&controller.client().await?, &provider).await?;
-    let mut removed = provisioning::removed(&controller, &provider).await?;
-    let provider = provider_id(&provider)?;
-    let client = controller.client().await?;
-    if caller.is_cluster_admin() {
-        store::resources::add_former_apps(&client, &provider, &mut removed).await?;
-    } else {
-        removed = rights::filter_removed(&client, &caller, &provider, removed).await?;
-    }
-    removed.sort_by_key(|resource| std::cmp::Reverse(resource.removed_at));
-    Ok(Json(removed))
-}
-
 /// `GET /providers/P/resources/:id/usage`
 pub(crate) async fn usage(
     controller: Controller,
@@ -194,6 +177,7 @@ pub(crate) async fn usage(
     if let Some(service) = resource.database_service() {
         usage.hosts = databases::hosts(&controller, service).await;
     }
+    usage.problem = usage.problem.or(servers::memory::problem(&controller, &resource).await?);
     let (db, id) = (controller.client().await?, parse(&id)?);
     usage.backed_up_at = store::events::last_backup_of(&db, &[id.as_str()]).await?;
     usage.problem = usage.problem.or(operations::problem(&db, id.as_str()).await?);

@@ -5,7 +5,7 @@ use controller_api::Role::{Admin, Viewer};
 
 use super::row::{Cheap, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post};
 use crate::apps::resources::backups;
-use crate::apps::resources::servers::endpoints;
+use crate::apps::resources::servers::{endpoints, settings};
 use crate::apps::{databases, deletion};
 use crate::identity::auth::Rule::{Authenticated, ClusterAdmin};
 use crate::request::Decoding;
@@ -27,6 +27,14 @@ pub(super) fn rows() -> Vec<Row> {
             .note("It must have no resources. The removed databases that it keeps are destroyed.")
             .query::<bool>("confirm", "Also destroy those that apps of other teams can restore. Only a cluster admin can confirm")
             .checks(Admin, "the team"),
+        get("/database-servers/{name}/settings", Authenticated, Unaudited, Cheap, settings::get, "Get a server's settings")
+            .checks(Viewer, "the team, or an app with a database on the server")
+            .returns::<api::ServerSettings>(),
+        patch("/database-servers/{name}/settings", Authenticated, TeamAudit, Cheap, settings::change, "Change a server's settings")
+            .note("It restarts the server, and affects all its databases.")
+            .checks(Admin, "the team")
+            .takes::<api::ServerSettingsChange>()
+            .returns::<api::ServerSettings>(),
         post("/database-servers/{name}/start", ClusterAdmin, TeamAudit, Cheap, endpoints::start, "Start a team's server")
             .returns::<api::TeamServer>(),
         get("/databases/{service}", ClusterAdmin, Unaudited, Cheap, databases::get, "Describe the servers")

@@ -244,6 +244,9 @@ fn resources() -> Vec<Case> {
         case("POST /providers/postgres/resources", Admin)
             .body(r#"{"apps": ["$app"], "config": {"restore": "/databases/u:$removed"}}"#),
         case("GET /providers/postgres/removed-resources", Viewer),
+        case("GET /providers/postgres/removed-resources?moved=true", Viewer),
+        case("POST /providers/postgres/removed-resources/purge", Admin)
+            .body(r#"{"id": "/databases/u:$removed"}"#),
         case("GET /providers/postgres/resources/$resource", Viewer),
         case(
             "PUT /providers/postgres/resources/0e000000-0000-4000-8000-000000000000",
@@ -296,6 +299,8 @@ fn resources() -> Vec<Case> {
         case("GET /database-servers", Viewer),
         case("GET /database-servers/$server", TeamViewer),
         case("PATCH /database-servers/$server", TeamAdmin).body("{}"),
+        case("GET /database-servers/$server/settings", TeamViewer),
+        case("PATCH /database-servers/$server/settings", TeamAdmin).body("{}"),
         case("DELETE /database-servers/$server", TeamAdmin),
         // It has no release.
         case("POST /database-servers/$server/start", ClusterAdmin).status(400),

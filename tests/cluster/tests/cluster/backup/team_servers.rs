@@ -16,7 +16,8 @@ const LEGACY: &str = "legacy";
 const SETTINGS: &str = "ALTER ROLE CURRENT_USER SET search_path = mine, public; \
      DO $$BEGIN EXECUTE format('ALTER DATABASE %I SET work_mem = 7168', current_database()); END$$";
 const PROPERTIES: &str = "SELECT current_user, current_setting('server_version_num')::int / 10000, datcollate, \
-     current_setting('search_path'), current_setting('work_mem') FROM pg_database WHERE datname = current_database()";
+     current_setting('search_path'), current_setting('work_mem'), current_setting('max_locks_per_transaction'), \
+     current_setting('max_connections') FROM pg_database WHERE datname = current_database()";
 
 #[test]
 fn servers_fail_over_and_are_recovered_and_restored_with_their_versions() {
@@ -35,6 +36,7 @@ fn servers_fail_over_and_are_recovered_and_restored_with_their_versions() {
 
         let before = platform.sql(SHOP, "SELECT now()")?;
         fail_over(&platform, &nodes).await.context("a failover")?;
+        change_lock_limit(&platform).context("the server's settings")?;
         platform.sql(SHOP, "DELETE FROM rows WHERE n > 10")?;
         let after = platform.sql(SHOP, "SELECT now()")?;
         platform.sql(SHOP, "DROP TABLE rows")?;
@@ -133,6 +135,17 @@ async fn fail_over(platform: &Platform, others: &[Node]) -> anyhow::Result<()> {
     };
     let followed = until("a base backup follows the failover", has_new_base).await;
     followed.with_context(|| format!("{:?}", platform.flynn(&["-a", "postgres-backup", "log"])))
+}
+
+/// A replica cannot run with a lower limit than its primary, and a recovery has to replay both changes.
+fn change_lock_limit(platform: &Platform) -> anyhow::Result<()> {
+    for locks in ["2048", "128"] {
+        let setting = format!("max_locks_per_transaction={locks}");
+        platform.flynn(&["-a", SHOP, "pg", "settings", "set", &setting])?;
+        let current = platform.sql(SHOP, "SHOW max_locks_per_transaction")?;
+        ensure!(current == locks, "{current} is not {locks}");
+    }
+    Ok(())
 }
 
 /// `count` is how the checksum of the rows begins.

@@ -242,6 +242,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/releases", CREATES),
     ("POST", "/scheduler-turns", Safe("the leading scheduler takes the next token")),
     ("POST", "/providers", CREATES),
+    ("POST", "/providers/{provider}/removed-resources/purge", Safe("it refuses a database in use")),
     ("POST", "/providers/{provider}/resources", CREATES),
     ("PUT", "/providers/{provider}/resources/{id}", Destructive(|app| resources(app, &[""]))),
     (
@@ -284,6 +285,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("PUT", "/volumes/{id}", Destructive(destroyed_volumes)),
     ("PATCH", "/database-servers/{name}", TEAM_SERVERS),
     ("DELETE", "/database-servers/{name}", TEAM_SERVERS),
+    ("PATCH", "/database-servers/{name}/settings", TEAM_SERVERS),
     ("POST", "/database-servers/{name}/start", TEAM_SERVERS),
     ("POST", "/databases/{service}/failover", DATABASE),
     ("POST", "/databases/{service}/alone", DATABASE),

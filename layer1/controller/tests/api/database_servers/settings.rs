@@ -1,0 +1,97 @@
+//! The settings of servers, and the problem of a server that ran out of memory.
+
+use controller_api::{OperationStatus, ServerSettings, ServerSettingsChange};
+
+use super::*;
+
+const VARIABLE: &str = "DATABASE_SETTINGS";
+
+fn set(name: &str, value: &str) -> ServerSettingsChange {
+    ServerSettingsChange { set: [(name.to_owned(), value.to_owned())].into(), unset: Vec::new() }
+}
+
+fn jit(settings: &ServerSettings) -> [Option<&str>; 2] {
+    let setting = settings.settings.iter().find(|it| it.name == "jit").unwrap();
+    [setting.value.as_deref(), setting.current.as_deref()]
+}
+
+#[tokio::test]
+async fn settings_are_checked_applied_kept_and_inherited() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let resource = world.add("shop", json!({"dedicated": true})).await.unwrap();
+    let name = world.server(&resource).await.name;
+    let path = format!("/database-servers/{name}/settings");
+    let admin = cluster.user("ada", "admin", On::Team("red")).await;
+    for (body, error) in [
+        (json!({"set": {"fsync": "off"}}), "is not a setting that can be changed"),
+        (json!({"set": {"work_mem": "8MB'\nfsync = off"}}), "expected 1MB to 1GB"),
+        (json!({"unset": ["wal_level"]}), "is not a setting that can be changed"),
+        (json!({"set": {"jit": "on"}, "unset": ["jit"]}), "cannot both set and unset jit"),
+    ] {
+        let refused = admin.patch(&path, &body.to_string()).await;
+        assert!(refused.status == 400 && refused.body.contains(error), "{refused:?}");
+    }
+    let driver = cluster.server_driver(&name).await;
+    let refused = api.change_server_settings(&name, &set("jit", "off")).await.unwrap_err();
+    assert!(refused.to_string().contains("earlier version"), "{refused}");
+
+    driver.lock()["settings"] = json!({"jit": "on", "work_mem": "<script>"});
+    let changed = admin.api().change_server_settings(&name, &set("JIT", "false")).await.unwrap();
+    assert_eq!(jit(&changed), [Some("off"), Some("on")]);
+    assert!(!json!(changed).to_string().contains("<script>"));
+    let entry = admin.get("/audit?count=1").await.ok()[0].to_string();
+    assert!(entry.contains(&path) && entry.contains("JIT"), "{entry}");
+    let read = async || api.server_settings(&name).await.unwrap();
+    eventually("the server restarts", async || !read().await.is_restarting).await;
+    assert!(!read().await.is_applied);
+    driver.lock()["settings"] = json!({"jit": "off"});
+    assert!(read().await.is_applied);
+    assert!(!api.change_server_settings(&name, &set("jit", "0")).await.unwrap().is_restarting);
+
+    let resize = TeamServerChange { memory: Some(2 * GB), ..TeamServerChange::default() };
+    api.change_team_server(&name, &resize).await.unwrap();
+    eventually("the server restarts", async || !read().await.is_restarting).await;
+    assert_eq!(jit(&read().await), [Some("off"), Some("off")]);
+
+    // These providers cannot copy data, so neither operation gets further than creating its server.
+    let id = resource.id.as_ref().unwrap();
+    let fork = OperationRequest::for_resource(OperationKind::Fork, "postgres", id);
+    let mut relocation = OperationRequest::for_resource(OperationKind::Move, "postgres", id);
+    relocation.options.memory = Some(3 * GB);
+    for (app, request) in [("blog", fork), ("shop", relocation)] {
+        let before = api.team_servers().await.unwrap().len();
+        let started = api.start_operation(app, &request).await.unwrap();
+        eventually("a server is created", async || {
+            let operation = api.operation(app, &started.id).await.unwrap();
+            let is_created = api.team_servers().await.unwrap().len() > before;
+            assert!(is_created || operation.status == OperationStatus::Running, "{operation:?}");
+            is_created
+        })
+        .await;
+        let new = api.team_servers().await.unwrap().pop().unwrap().name;
+        assert_eq!(cluster.env(&new).await[VARIABLE], r#"{"jit":"off"}"#);
+    }
+    let refused = api.change_server_settings(&name, &set("jit", "on")).await.unwrap_err();
+    assert!(refused.to_string().contains("mov"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_kill_for_memory_is_reported_with_the_next_step() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let resource = world.add("shop", json!({})).await.unwrap();
+    let name = world.server(&resource).await.name;
+    let hint = format!("flynn resource resize {name} --memory");
+    let is_reported = async || {
+        let info = api.resource_info("shop", resource.id.as_ref().unwrap()).await.unwrap();
+        info.usage.problem.is_some_and(|it| it.contains("out of memory") && it.contains(&hint))
+    };
+    let driver = cluster.server_driver(&name).await;
+    for (age, is_recent) in [(60, true), (3600, false)] {
+        driver.lock()["oom_kill_age"] = json!(age);
+        assert_eq!(is_reported().await, is_recent);
+    }
+    cluster.sql("UPDATE jobs SET host_error = 'killed: out of memory (limit 1 GB)' WHERE type = 'postgres'").await;
+    assert!(is_reported().await);
+}
