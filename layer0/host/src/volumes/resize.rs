@@ -188,7 +188,7 @@ mod tests {
 
     /// Appends distinct blocks, and acknowledges each one after its fsync. It continues
     /// until the receiver is dropped, so that it writes while the volume grows.
-    fn keep_writing(path: &Path, acknowledged: &mpsc::Sender<usize>) -> io::Result<usize> {
+    fn keep_writing(path: &Path, acknowledged: &mpsc::SyncSender<usize>) -> io::Result<usize> {
         let mut file = fs::File::create(path)?;
         for number in 0.. {
             file.write_all(&block(number))?;
@@ -214,7 +214,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let volumes = create(dir.path(), &Store::open(dir.path()).unwrap(), 64 * MB).await;
         let path = volumes.path_for("v", (0, 0)).await.unwrap().unwrap().join("log");
-        let (sender, acknowledged) = mpsc::channel();
+        let (sender, acknowledged) = mpsc::sync_channel(4096);
         let writer = std::thread::spawn({
             let path = path.clone();
             move || keep_writing(&path, &sender)

@@ -72,7 +72,7 @@ mod tests {
                 &ServerSpace { used, usable, max_used, limit, command: "raise".into() },
             ) {
                 Bad(problem) => problem.command,
-                other => format!("{other:?}"),
+                other @ (Good | Marginal | Unknown) => format!("{other:?}"),
             }
         };
         assert_eq!(read(74, 26, 100), "Good");
