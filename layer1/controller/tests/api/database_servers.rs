@@ -1,5 +1,8 @@
 //! Database servers of teams: which one a database gets, how it is addressed, and its limits and deletion.
 
+mod growth;
+mod settings;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -150,7 +153,7 @@ impl World {
     }
 }
 
-async fn create_template(cluster: &TestCluster, version: &str) {
+pub(crate) async fn create_template(cluster: &TestCluster, version: &str) {
     let name = format!("flynn-postgres-{version}");
     let meta = json!({
         "flynn-system-app": "true", "flynn-database-template": "true",
@@ -381,7 +384,7 @@ async fn a_move_gives_up_replicas_only_on_request_and_keeps_its_source() {
     let (api, copying) = (cluster.api(), tokio::sync::Notify::new());
     let started = api.start_operation("shop", &request).await.unwrap();
     let followed = api.follow_operation(started, |message| {
-        if message.text.contains("Expect it to be unavailable") {
+        if message.text.contains("Retrying") {
             copying.notify_one();
         }
     });
@@ -481,6 +484,39 @@ async fn only_a_cluster_admin_destroys_the_removed_database_of_another_team() {
     }
     let entry = former.get("/audit?count=1").await.ok().to_string();
     assert!(entry.contains("destroyed") && !entry.contains("shop"), "{entry}");
+}
+
+#[tokio::test]
+async fn a_server_stays_while_its_continuous_backup_can_restore_a_database() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let release = json!({"env": {"BACKUP_KEEP_DAYS": "30"}, "processes": {"backup": {}}});
+    cluster.app_with("backups", release, json!({"backup": 1})).await;
+    cluster.sql("UPDATE apps SET name = 'postgres-backup' WHERE name = 'backups'").await;
+    let mut names = Vec::new();
+    for (days, is_moved) in [(29, false), (29, true), (31, false)] {
+        let added = world.add("shop", json!({"dedicated": true})).await.unwrap();
+        let name = world.server(&added).await.name;
+        world.change("shop", OperationKind::Remove, &added).await;
+        let left = format!("now() - interval '{days} days'");
+        let change = match is_moved {
+            true => format!(
+                "server = NULL, former_servers = jsonb_build_array(jsonb_build_object('server', server, 'until', {left}))"
+            ),
+            false => format!("deleted_at = {left}"),
+        };
+        cluster.sql(&format!("UPDATE resources SET {change} WHERE server = '{name}'")).await;
+        names.push(name);
+    }
+    let expired = names.pop().unwrap();
+    world.providers.lock().removed.clear();
+    cluster.sql("UPDATE apps SET updated_at = now() - interval '2 hours'").await;
+    let mut config = fixture::server::config(&cluster.database);
+    config.discoverd = Some(cluster.discoverd.client());
+    let _second = controller::start(config, &cluster.tasks).await.unwrap();
+    eventually("the server is deleted", async || api.team_server(&expired).await.is_err()).await;
+    let left = api.team_servers().await.unwrap();
+    assert_eq!(Vec::from_iter(left.into_iter().map(|server| server.name)), names);
 }
 
 #[tokio::test]

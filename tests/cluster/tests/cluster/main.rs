@@ -33,6 +33,7 @@ mod floating_ip;
 mod forges;
 mod frameworks;
 mod full_disk;
+mod growth;
 mod haproxy;
 mod healing;
 mod heroku;

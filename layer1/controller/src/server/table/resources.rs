@@ -8,7 +8,7 @@ use super::row::{
     Cheap, ClusterAudit, Plan, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post, put,
 };
 use crate::apps::resources::{
-    self, activity, copies, dumps, engines, info, logins, operations, providers, redis, tunnel,
+    self, activity, copies, dumps, engines, info, kept, logins, operations, providers, redis, tunnel,
 };
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
@@ -16,6 +16,7 @@ use crate::request::body_limit::BodyLimit;
 
 const RESOURCES: &str = "/providers/{provider}/resources";
 const REMOVED: &str = "/providers/{provider}/removed-resources";
+const PURGE: &str = "/providers/{provider}/removed-resources/purge";
 const RESOURCE: &str = "/providers/{provider}/resources/{id}";
 const LINK: &str = "/providers/{provider}/resources/{id}/apps/{app}";
 const USAGE: &str = "/providers/{provider}/resources/{id}/usage";
@@ -52,9 +53,14 @@ pub(super) fn rows() -> Vec<Row> {
             .checks(Admin, "each of its apps")
             .takes::<api::ResourceReq>()
             .returns::<api::Resource>(),
-        get(REMOVED, Authenticated, Unaudited, Cheap, resources::list_removed, "List removed resources")
+        get(REMOVED, Authenticated, Unaudited, Cheap, kept::list, "List removed resources")
             .filtered()
-            .returns::<Vec<api::RemovedResource>>(),
+            .query::<bool>("moved", "Include the old copies of moved databases, which cannot be restored.")
+            .returns::<Vec<api::KeptCopy>>(),
+        post(PURGE, Authenticated, TeamAudit, Plan, kept::purge, "Destroy a kept copy")
+            .checks(Admin, OWNER)
+            .takes::<api::PurgeRequest>()
+            .returns::<api::KeptCopy>(),
         get(RESOURCE, Authenticated, Unaudited, Cheap, resources::get, "Get a resource")
             .checks(Viewer, OWNER)
             .returns::<api::Resource>(),
@@ -84,12 +90,14 @@ pub(super) fn rows() -> Vec<Row> {
             .downloads(TRANSFER),
         put(DUMP, Authenticated, TeamAudit, Restore, dumps::restore, "Restore a dump")
             .checks(Admin, OWNER)
+            .query::<u64>("size", "The size of the dump in bytes, for which a team's server grows beforehand.")
             .uploads("application/octet-stream")
             .limit(BodyLimit::STREAM)
             .downloads(TRANSFER),
         post(LOAD, Authenticated, TeamAudit, Restore, dumps::load, "Restore a PostgreSQL dump in one transaction")
             .checks(Deployer, OWNER)
             .query::<bool>("clean", "Also drop the objects that are not in the dump.")
+            .query::<u64>("size", "The size of the dump in bytes, for which a team's server grows beforehand.")
             .uploads("application/octet-stream")
             .limit(BodyLimit::STREAM)
             .downloads(TRANSFER),
