@@ -14,6 +14,9 @@ pub(crate) const CONSOLE_DATABASE: &str = "flynn_console";
 pub(crate) const CONSOLE_COLLECTION: &str = "packages";
 /// A role in the app's database that can only free space.
 const CLEANUP_ROLE: &str = "flynn_cleanup";
+/// The restriction that the guard imposes and lifts because of the disk.
+pub(crate) const DISK_FULL: &str =
+    "read-only, because it kept growing while a server's disk is nearly full";
 /// The restriction of a user whose collections are being replaced. Only the provider lifts it.
 pub(crate) const LOCKED_OUT: &str = "unavailable while a restore replaces its collections";
 /// The restriction of a user whose database is being moved. Only the move lifts it.

@@ -34,11 +34,17 @@ pub(crate) const TCP_TIMEOUTS: &str =
     "--dbname=keepalives_idle=10 keepalives_interval=5 tcp_user_timeout=30000";
 
 pub(crate) async fn dump(server: &Connection, name: &str, output: &mut Output) -> Result<()> {
+    output.run(pg_dump(server, name)?.args(["--format=custom", "--no-owner"])).await
+}
+
+/// A command that dumps the database `name` as the superuser.
+pub(crate) fn pg_dump(server: &Connection, name: &str) -> Result<Command> {
     let mut command = client_tool("pg_dump")?;
-    command.args(["--format=custom", "--no-owner", "--encoding=UTF8", "--lock-wait-timeout=60s"]);
+    command.args(["--encoding=UTF8", "--lock-wait-timeout=60s"]);
     command.arg(TCP_TIMEOUTS).env("PGHOST", &server.host).env("PGPORT", server.port.to_string());
     command.env("PGUSER", &server.user).env("PGPASSWORD", &server.password.0);
-    output.run(command.env("PGDATABASE", name).env("PGOPTIONS", DUMP_OPTIONS)).await
+    command.env("PGDATABASE", name).env("PGOPTIONS", DUMP_OPTIONS);
+    Ok(command)
 }
 
 /// Restores a dump into the database itself, in one transaction, and returns warnings.
@@ -96,7 +102,7 @@ pub(crate) async fn replace(
 }
 
 /// Whether the server's disk guard has stopped a database. It does so by closing its connections.
-async fn is_stopped(client: &Client, name: &str) -> bool {
+pub(crate) async fn is_stopped(client: &Client, name: &str) -> bool {
     let query = format!("SELECT FROM pg_database WHERE datname = $1 AND {IS_STOPPED}");
     rows(client, &query, &[&name]).await.is_ok_and(|rows| !rows.is_empty())
 }
@@ -116,7 +122,10 @@ pub(crate) async fn drop_leftovers(target: Target<'_>, client: &Client) -> Resul
 }
 
 /// Returns the connection that holds the lock of an open database.
-async fn lock(target: Target<'_>, Database { user, name, .. }: &Database) -> Result<Client> {
+pub(crate) async fn lock(
+    target: Target<'_>,
+    Database { user, name, .. }: &Database,
+) -> Result<Client> {
     let client = connect(target.tasks, target.connection).await?;
     if !try_lock(&client, name).await? {
         return Err(ApiError::conflict("another restore of this database is running"));

@@ -7,6 +7,8 @@ use crate::{App, Timestamp};
 
 /// The system app of the continuous database backup.
 pub const CONTINUOUS_BACKUP_APP: &str = "postgres-backup";
+/// Its variable with the number of days for which databases can be restored, and the default.
+pub const CONTINUOUS_BACKUP_KEEP_DAYS: (&str, u16) = ("BACKUP_KEEP_DAYS", 7);
 
 /// Whether the cluster starts no apps and contacts nothing outside.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

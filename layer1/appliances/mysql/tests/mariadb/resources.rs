@@ -130,9 +130,10 @@ async fn a_full_disk_stops_only_what_grows() {
     let fill = "INSERT INTO big (line) SELECT REPEAT('x', 2000) FROM seq_1_to_500";
     let is_denied = |error: SqlError| error.code() == Some(1142);
     until("it is stopped", async || run(&greedy, fill).await.is_err_and(is_denied)).await;
-    assert!(
-        platform.provider.usage(&greedy).await.unwrap().problem.unwrap().contains("nearly full")
-    );
+    let problem = platform.provider.usage(&greedy).await.unwrap().problem.unwrap();
+    assert!(problem.contains("nearly full") && problem.contains("Writes resume"), "{problem}");
+    platform.dump(&greedy).await;
+    run(&greedy, "DELETE FROM big WHERE id = 1").await.unwrap();
     run(&other, "CREATE TABLE small AS SELECT 1").await.unwrap();
 
     let dump = format!("{create};\n{}", format!("{fill}; DO SLEEP(0.02);\n").repeat(2000));

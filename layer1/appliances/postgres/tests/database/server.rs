@@ -49,9 +49,7 @@ impl Server {
 
     /// Returns the login's URL.
     pub(crate) async fn login(&self, of: &Provisioned, request: LoginRequest) -> Option<String> {
-        let login = self.provider.login(of, request).await.unwrap()?;
-        let owner = format!("{}:{}", of.env["PGUSER"], of.env["PGPASSWORD"]);
-        Some(of.env["DATABASE_URL"].replace(&owner, &format!("{}:{}", login.user, login.password)))
+        login(&self.provider, of, request).await
     }
 
     pub(crate) async fn dump(&self, of: &Provisioned) -> Vec<u8> {
@@ -78,6 +76,17 @@ impl Server {
     pub(crate) async fn stop(self) {
         self.tasks.shutdown(TIMEOUT).await;
     }
+}
+
+/// Returns the login's URL.
+pub(crate) async fn login(
+    provider: &ProviderClient,
+    of: &Provisioned,
+    request: LoginRequest,
+) -> Option<String> {
+    let login = provider.login(of, request).await.unwrap()?;
+    let owner = format!("{}:{}", of.env["PGUSER"], of.env["PGPASSWORD"]);
+    Some(of.env["DATABASE_URL"].replace(&owner, &format!("{}:{}", login.user, login.password)))
 }
 
 pub(crate) async fn run(on: &Provisioned, sql: &str) -> String {

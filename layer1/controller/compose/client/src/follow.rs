@@ -23,6 +23,7 @@ pub async fn follow<T: Followed>(
             show(client, step, output).await;
             shown += 1;
         }
+        output.status(operation.progress().map(|it| printable(&it.to_string())));
         if operation.status() != OperationStatus::Running {
             return Ok(operation);
         }

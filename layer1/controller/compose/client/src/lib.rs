@@ -18,6 +18,9 @@ pub use render::{render_plan, render_refusals, render_urls};
 pub trait Output {
     /// `text` has no control characters other than tabs.
     fn line(&mut self, text: &str) -> impl Future<Output = ()>;
+
+    /// Replaces the line that says how far the operation is. `text` is as printable as that of a line.
+    fn status(&mut self, _text: Option<String>) {}
 }
 
 #[derive(Debug, thiserror::Error)]

@@ -99,6 +99,7 @@ fn provider() -> Router {
         .route("/db/description", get(async move || description))
         .route("/db/usage", get(async || r#"{"bytes":7,"connections":{"open":2}}"#))
         .route("/db/removed", get(async move || Json(removed)))
+        .route("/db/purge", post(async || ()))
         .route("/db/credentials", post(rotate))
         .route("/db/dump", get(done).put(done))
         .route("/db/load", post(done))

@@ -4,6 +4,7 @@ mod copies;
 mod interruptions;
 mod moves;
 mod offboarding;
+mod purges;
 mod world;
 
 use controller_api::OperationKind::{Add, Attach, Detach, Fork, Remove, Rotate};

@@ -39,7 +39,7 @@ const NOT_SECRET: &str = "
     login_attempts key
     managed_certificates challenge
     operations request principal report
-    resources former_servers
+    resources former_servers former_teams
     restores request principal report
     previews request
     scale_requests old_processes new_processes old_tags new_tags
