@@ -1,5 +1,6 @@
 //! Removed databases that can still be restored: nobody can connect to them, and after some days they are
-//! deleted. The comment on the database has the time of its removal, and its owner's role keeps the app's comment.
+//! deleted. The comment on the database has the time of its removal, and a setting of its owner keeps the
+//! app's comment meanwhile. The owner's own comment belongs to [`crate::connections`].
 
 use appliance_api::Timestamp;
 use appliance_api::provider::RemovedResource;
@@ -11,6 +12,8 @@ use crate::databases::{Database, order, rows};
 use crate::sql::literal;
 
 const MARK: &str = "flynn: removed ";
+/// Only a superuser can give a role this setting, and moves do not copy it. Version 0.5.0 did not set it.
+const KEPT_COMMENT: &str = "flynn.database_comment";
 const LIST_QUERY: &str = "SELECT datname::text, pg_get_userbyid(datdba)::text, \
      shobj_description(oid, 'pg_database'), pg_database_size(oid) FROM pg_database \
      WHERE NOT datallowconn AND shobj_description(oid, 'pg_database') LIKE 'flynn: removed %'";
@@ -26,8 +29,9 @@ pub(crate) async fn remove(client: &Client, user: &str, name: &str) -> Result<()
     let mark = literal(&format!("{MARK}{now}"));
     // The statements of one query are one transaction.
     let close = format!(
-        "DO $$ BEGIN EXECUTE format('COMMENT ON ROLE \"{user}\" IS %L', \
-           (SELECT shobj_description(oid, 'pg_database') FROM pg_database WHERE datname = '{name}')); END $$; \
+        "DO $$ BEGIN EXECUTE format('ALTER ROLE \"{user}\" SET {KEPT_COMMENT} = %L', \
+           (SELECT coalesce(shobj_description(oid, 'pg_database'), '') FROM pg_database WHERE datname = '{name}')); \
+         END $$; \
          COMMENT ON DATABASE \"{name}\" IS {mark}; ALTER ROLE \"{user}\" WITH NOLOGIN; \
          ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS false"
     );
@@ -46,8 +50,9 @@ pub(crate) async fn restore(client: &Client, database: &Database) -> Result<(), 
     let open = format!(
         "ALTER DATABASE \"{name}\" WITH ALLOW_CONNECTIONS true; \
          DO $$ BEGIN EXECUTE format('COMMENT ON DATABASE \"{name}\" IS %L', \
-           shobj_description('\"{user}\"'::regrole, 'pg_authid')); END $$; \
-         COMMENT ON ROLE \"{user}\" IS NULL"
+           (SELECT substr(setting, strpos(setting, '=') + 1) FROM pg_roles, unnest(rolconfig) setting \
+            WHERE rolname = '{user}' AND starts_with(setting, '{KEPT_COMMENT}='))); END $$; \
+         ALTER ROLE \"{user}\" RESET {KEPT_COMMENT}"
     );
     order(client, &open).await
 }

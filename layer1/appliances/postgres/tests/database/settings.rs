@@ -134,6 +134,45 @@ async fn limits_are_lowered_and_raised_with_a_replica() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restored_database_has_its_own_comment_and_a_limit_that_follows_the_memory() {
+    let subject = Subject::new();
+    let job = Job::primary(&subject, tuning(1024, &json!({}))).await;
+    let (api, _) = job.provider().await;
+    for (comment, is_removed_by_old_version) in
+        [(Some("a=b, \"c\"\n$$ 5%"), false), (None, false), (None, true)]
+    {
+        let database: Provisioned = api.post_json("/databases", &Value::Null).await.unwrap();
+        let [user, name] = ["PGUSER", "PGDATABASE"].map(|key| &database.env[key]);
+        let set_comment = |text: &str| format!("COMMENT ON DATABASE \"{name}\" IS '{text}'");
+        if let Some(comment) = comment {
+            job.show(&set_comment(comment)).await;
+        }
+        if is_removed_by_old_version {
+            let mark = set_comment(&format!("flynn: removed {}", chrono::Utc::now().to_rfc3339()));
+            job.show(&format!(
+                "{mark}; ALTER ROLE \"{user}\" NOLOGIN; ALTER DATABASE \"{name}\" ALLOW_CONNECTIONS false"
+            ))
+            .await;
+        } else {
+            api.delete(&format!("/databases?id={}", database.id)).await.unwrap();
+        }
+        let undo = json!({ "restore": database.id });
+        api.post_json::<_, Provisioned>("/databases", &undo).await.unwrap();
+        let state = format!(
+            "SELECT coalesce(shobj_description(d.oid, 'pg_database'), 'none') || coalesce(rolconfig::text, '') \
+             FROM pg_database d JOIN pg_roles r ON r.oid = datdba WHERE datname = '{name}'"
+        );
+        assert_eq!(job.show(&state).await, comment.unwrap_or("none"));
+    }
+    job.stop().await;
+
+    let job = Job::primary(&subject, tuning(128, &json!({}))).await;
+    let limits = "SELECT rolconnlimit FROM pg_roles WHERE rolconnlimit >= 0";
+    until("the limits follow", async || job.show(limits).await == "18 18 18").await;
+    job.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn connection_limits_follow_the_memory_unless_they_were_set_by_hand() {
     let subject = Subject::new();
     let job = Job::primary(&subject, tuning(1024, &json!({}))).await;
