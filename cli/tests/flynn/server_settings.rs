@@ -40,7 +40,7 @@ async fn settings_are_listed_set_rolled_back_and_unset() {
         Some(settings) if settings.contains("work_mem") => JobBehaviour::Crash,
         Some(_) | None => JobBehaviour::Work,
     });
-    demo.fails("-a shop pg settings set work_mem=1GB", "the change was rolled back").await;
+    demo.fails("-a shop pg settings set work_mem=8MB", "the change was rolled back").await;
     assert!(demo.json("-a shop pg settings --json").await["failure"].is_string());
     demo.succeeds("-a shop pg settings unset log_min_duration_statement").await;
     assert!(!demo.env(&server).await.contains_key("DATABASE_SETTINGS"));

@@ -77,6 +77,57 @@ async fn settings_are_checked_applied_kept_and_inherited() {
 }
 
 #[tokio::test]
+async fn memory_settings_must_fit_the_server() {
+    let world = World::start().await;
+    let (cluster, api) = (&world.cluster, world.cluster.api());
+    let resource = world.add("shop", json!({"memory": GB})).await.unwrap();
+    let name = world.server(&resource).await.name;
+    let driver = cluster.server_driver(&name).await;
+    driver.lock()["settings"] = json!({"jit": "on"});
+    for setting in ["maintenance_work_mem", "work_mem"] {
+        let refused = api.change_server_settings(&name, &set(setting, "257MB")).await.unwrap_err();
+        let expected = format!(
+            "{setting}=257MB would exceed a quarter of the server's 1GB of memory: use at most {setting}=256MB, or \
+             first raise the memory with `flynn resource resize {name} --memory SIZE`"
+        );
+        assert!(refused.to_string().ends_with(&expected), "{refused}");
+    }
+    let resize = |memory| TeamServerChange { memory: Some(memory), ..TeamServerChange::default() };
+    let is_running = async || !api.server_settings(&name).await.unwrap().is_restarting;
+    api.change_team_server(&name, &resize(8 * GB)).await.unwrap();
+    eventually("the server restarts", is_running).await;
+    api.change_server_settings(&name, &set("maintenance_work_mem", "2GB")).await.unwrap();
+    eventually("the server restarts", is_running).await;
+
+    let hint = "first run `flynn pg settings set maintenance_work_mem=";
+    let refused = api.change_team_server(&name, &resize(GB / 2)).await.unwrap_err();
+    assert!(refused.to_string().ends_with(&format!("{hint}128MB`")), "{refused}");
+
+    let id = resource.id.as_ref().unwrap();
+    let fork = OperationRequest::for_resource(OperationKind::Fork, "postgres", id);
+    let mut relocation = OperationRequest::for_resource(OperationKind::Move, "postgres", id);
+    relocation.options.dedicated = true;
+    relocation.options.memory = Some(GB / 2);
+    for (app, request) in [("bank", fork), ("shop", relocation)] {
+        let error = world.run(app, &request).await.error.unwrap();
+        assert!(error.contains(hint) && error.contains(&name), "{error}");
+    }
+    let servers = api.team_servers().await.unwrap();
+    assert_eq!(Vec::from_iter(servers.iter().map(|it| it.memory)), [8 * GB]);
+}
+
+/// They are not checked against the memory, which is at least 256 MB.
+#[test]
+fn the_largest_sizes_of_mysql_fit_its_smallest_server() {
+    let list = appliance_api::settings::MARIADB;
+    for setting in list.0.iter().filter(|it| it.bounds()[1].ends_with('B')) {
+        let mut checked = list.parse(None).unwrap();
+        checked.set(setting, &setting.bounds()[1]).unwrap();
+        assert!(checked.remove(setting.name).unwrap() <= (256 << 20) / 4, "{}", setting.name);
+    }
+}
+
+#[tokio::test]
 async fn a_kill_for_memory_is_reported_with_the_next_step() {
     let world = World::start().await;
     let (cluster, api) = (&world.cluster, world.cluster.api());

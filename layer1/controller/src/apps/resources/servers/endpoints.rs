@@ -142,6 +142,9 @@ async fn plan(
             format!("is {} and {moves}", Bytes(before.disk).rounded()),
         ));
     }
+    if after.memory < before.memory {
+        super::settings::check_resize(&edit.base, after.memory)?;
+    }
     if after.replicas < before.replicas {
         return Err(Error::field("replicas", format!("are {} and {moves}", before.replicas)));
     }

@@ -2,6 +2,7 @@
 //! deployment, and whatever keeps the release keeps them.
 
 use appliance_api::driver::DatabaseStatus;
+use appliance_api::limits::resize_command;
 use appliance_api::settings::{self, AllowList, SettingError, VARIABLE, Values};
 use axum::extract::Path;
 use controller_api::{
@@ -10,6 +11,7 @@ use controller_api::{
 };
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
+use kit_units::Bytes;
 
 use super::{endpoints, size};
 use crate::apps::releases::Author;
@@ -22,6 +24,11 @@ use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
+
+/// PostgreSQL's settings that must fit a server's memory, in kB. The largest values of MariaDB's fit its smallest server.
+const MEMORY_SETTINGS: [&str; 2] = ["maintenance_work_mem", "work_mem"];
+/// Each of them can be the memory limit divided by this.
+const MEMORY_DIVISOR: u64 = 4;
 
 /// `GET /database-servers/:name/settings`
 pub(crate) async fn get(
@@ -51,6 +58,13 @@ pub(crate) async fn change(
     let mut change = Change::begin(&mut client).await?;
     let mut edit = Edit::propose(&change, &store::apps::id(&server)?).await?;
     apply(allowed, &wanted, &mut edit.release)?;
+    if let Some(Excess { problem, most }) = excess(&edit.release, size::requested(&edit.release).0)
+    {
+        return Err(Error::invalid(format!(
+            "{problem}: use at most {most}, or first raise the memory with `{}`",
+            resize_command(&name)
+        )));
+    }
     audit::note("settings", &wanted);
     if edit.is_changed() {
         if edit.base.id.is_none() {
@@ -120,7 +134,45 @@ fn stored(release: &Release) -> Values {
     release.env.get(VARIABLE).and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
 }
 
-/// Gives a new server's release the settings of `source`. Every value fits every version and memory limit.
+/// The settings that are too large for a memory limit.
+struct Excess {
+    problem: String,
+    /// The largest values that fit, as arguments of `flynn pg settings set`.
+    most: String,
+}
+
+/// `memory` is 0 for a server without a limit.
+fn excess(release: &Release, memory: u64) -> Option<Excess> {
+    let variable = release.env.get(VARIABLE).filter(|_| memory > 0)?;
+    let mut checked = settings::POSTGRES.parse(Some(variable)).ok()?;
+    let values = checked.values();
+    let most = memory / MEMORY_DIVISOR;
+    let mut found = Vec::new();
+    let mut fitting = Vec::new();
+    for name in MEMORY_SETTINGS {
+        if checked.remove(name).is_some_and(|kilobytes| kilobytes.unsigned_abs() << 10 > most) {
+            found.push(format!("{name}={}", values.get(name)?));
+            fitting.push(format!("{name}={}MB", most / Bytes::mib(1).0));
+        }
+    }
+    let problem = format!(
+        "{} would exceed a quarter of the server's {} of memory",
+        found.join(" and "),
+        Bytes(memory).rounded()
+    );
+    (!found.is_empty()).then(|| Excess { problem, most: fitting.join(" ") })
+}
+
+/// Refuses a new memory limit that is too low for the settings in a server's release.
+pub(super) fn check_resize(release: &Release, memory: u64) -> Result<()> {
+    let Some(Excess { problem, most }) = excess(release, memory) else { return Ok(()) };
+    Err(Error::invalid(format!(
+        "{problem}: choose more memory, or first run `flynn pg settings set {most}`"
+    )))
+}
+
+/// Gives a new server's release the settings of `source`, unless its memory is too small for them. Every value fits
+/// every version.
 pub(super) async fn inherit(
     db: &impl GenericClient,
     source: &App,
@@ -128,7 +180,14 @@ pub(super) async fn inherit(
 ) -> Result<()> {
     let mut env = releases::current_or_empty(db, source).await?.env;
     release.env.extend(env.remove_entry(VARIABLE));
-    Ok(())
+    let Some(Excess { problem, most }) = excess(release, size::requested(release).0) else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!(
+        "cannot create a server with the settings of {}: {problem}. Use a server with more memory, or first run \
+         `flynn pg settings set {most}` for the source database",
+        source.name
+    )))
 }
 
 async fn describe(controller: &Controller, server: &App) -> Result<ServerSettings> {
