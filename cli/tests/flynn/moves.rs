@@ -40,12 +40,14 @@ async fn a_move_is_rehearsed_canceled_and_undone() {
     assert_eq!(user.flynn("-a shop resource add postgres").await.status, 0);
     let server = async || cluster.env("shop").await["FLYNN_POSTGRES"].clone();
     let (name, target) = cluster.team_server("default", "17").await;
+    cluster.provider("postgres").set_stream_format(1);
+    target.set_stream_format(1);
     let output = user.flynn("-a shop pg move --dry-run --max-pause 1m").await;
     assert!(output.status == 0 && output.err.contains("Expect a pause of about"), "{output:?}");
     let listed = user.flynn("-a shop resource operations").await;
     assert!(listed.out.contains(" move-dry-run "), "{listed:?}");
 
-    let loading = target.pause_before(Call::Restore);
+    let loading = target.pause_before(Call::Import);
     let cancel = async {
         loading.reached().await;
         let id = cluster.api().operations("shop").await.unwrap().remove(0).id;

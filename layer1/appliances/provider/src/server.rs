@@ -186,9 +186,13 @@ impl<P: Provider> Server<P> {
         Ok(self.provider.removed().await?.iter().any(|resource| resource.id == id))
     }
 
-    async fn undo_removal(self: Arc<Self>, id: String) -> Result<Provisioned> {
+    async fn undo_removal(
+        self: Arc<Self>,
+        id: String,
+        fence: Option<String>,
+    ) -> Result<Provisioned> {
         let claimed = id.clone();
-        let undone = self.change(&claimed, None, |server| async move {
+        let undone = self.change(&claimed, fence, |server| async move {
             if !server.is_removed(&id).await? {
                 let text = "there is no removed database with this id: it was already restored or destroyed";
                 return Err(ApiError::validation("restore", text));
@@ -282,12 +286,13 @@ async fn ready<P: Provider>(State(server): Shared<P>) -> Result<()> {
 /// Old clients send no body, or an arbitrary one.
 async fn create<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { fence, .. }): Query<Selection>,
     headers: HeaderMap,
     body: Bytes,
 ) -> Result<Json<Provisioned>> {
     let request: ProvisionRequest = serde_json::from_slice(&body).unwrap_or_default();
     if let Some(id) = request.restore {
-        return server.undo_removal(id).await.map(Json);
+        return server.undo_removal(id, fence).await.map(Json);
     }
     let key = headers.get(IDEMPOTENCY_KEY).and_then(|key| key.to_str().ok());
     let database = key.map_or_else(Database::random, Database::from_key);
@@ -356,7 +361,7 @@ async fn undo_removal<P: Provider>(
     State(server): Shared<P>,
     Json(Selection { id, .. }): Json<Selection>,
 ) -> Result<Json<Provisioned>> {
-    server.undo_removal(id).await.map(Json)
+    server.undo_removal(id, None).await.map(Json)
 }
 
 async fn usage<P: Provider>(

@@ -13,6 +13,8 @@ async fn server_in_use(shop: &Shop) -> String {
 async fn a_move_is_rehearsed_canceled_and_completed() {
     let shop = Shop::start().await;
     let Shop { site, admin, database, .. } = &shop;
+    site.cluster.provider("postgres").set_stream_format(1);
+    shop.provider.set_stream_format(1);
     let start = form(&admin.get(database).await, "/move");
     let deployer = site.login("bob", "deployer", On::App("shop")).await;
     assert!(!deployer.get(database).await.attributes("action").contains(&start));
@@ -21,7 +23,7 @@ async fn a_move_is_rehearsed_canceled_and_completed() {
     assert_shows(&shop.start_move(&[("dry_run", "on")]).await, &["Expect a pause of"]);
     assert_eq!(server_in_use(&shop).await, "postgres");
 
-    let loading = shop.provider.pause_before(Call::Restore);
+    let loading = shop.provider.pause_before(Call::Import);
     let operation = admin.post(&start, &[]).await.location;
     loading.reached().await;
     let has_progress = async || admin.get(database).await.body.contains("Rehearsal: ");
@@ -36,7 +38,7 @@ async fn a_move_is_rehearsed_canceled_and_completed() {
     assert_eq!(server_in_use(&shop).await, "postgres");
 
     // Progress is stored after a second, so this rehearsal takes longer than the maximum.
-    let loading = shop.provider.pause_before(Call::Restore);
+    let loading = shop.provider.pause_before(Call::Import);
     let operation = admin.post(&start, &[("max_pause", "1s")]).await.location;
     loading.reached().await;
     eventually("the progress is shown", has_progress).await;

@@ -69,7 +69,8 @@ impl MongoDb {
             let mut states = Vec::new();
             loop {
                 let Some(collection) = queue.lock().await.pop() else { break };
-                // Both servers keep deleting expired documents, each at its own times.
+                // Both servers keep deleting expired documents, each at its own times. An undo reports the
+                // collections without a state as not compared.
                 let expires = std::iter::once(&collection.options)
                     .chain(&collection.indexes)
                     .any(|options| options.get("expireAfterSeconds").is_some());

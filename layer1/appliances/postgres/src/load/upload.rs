@@ -441,6 +441,12 @@ impl Upload {
 /// Whether a statement that follows a `COPY` follows the last row.
 fn ends_rows(words: &[&str]) -> bool {
     matches!(words, ["create" | "refresh" | "revoke", ..] | ["alter", "table", ..])
+        && !is_large_object_privilege(words)
+}
+
+fn is_large_object_privilege(words: &[&str]) -> bool {
+    matches!(words, ["grant" | "revoke", ..])
+        && words.windows(3).any(|it| it == ["on", "large", "object"])
 }
 
 /// Skips the meta-commands that `pg_dump` writes, and refuses all others.

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use appliance_api::transfer::REASON_YIELDED;
 use appliance_provider::{ApiError, CopyMode, Database, Output, Result};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -34,6 +35,13 @@ const TABLES: &str = r#"SELECT format('"%s"."%s"', replace(nspname, '"', '""'), 
     WHERE bytes >= 256 * 1024
       AND NOT EXISTS (SELECT FROM pg_depend WHERE (classid, objid, deptype) = (c.tableoid, c.oid, 'e'))
     ORDER BY bytes DESC LIMIT 1000"#;
+/// A digest that changes with the definitions of the objects, and whether a session locks a table against reading.
+const SCHEMA: &str = "SELECT concat(count(*), ' ', sum(xmin::text::bigint)), EXISTS ( \
+      SELECT FROM pg_locks JOIN pg_database d ON d.oid = database \
+      WHERE datname = current_database() AND locktype = 'relation' AND mode = 'AccessExclusiveLock') \
+    FROM (SELECT xmin FROM pg_class UNION ALL SELECT xmin FROM pg_attribute UNION ALL SELECT xmin FROM pg_namespace \
+      UNION ALL SELECT xmin FROM pg_proc UNION ALL SELECT xmin FROM pg_constraint \
+      UNION ALL SELECT xmin FROM pg_largeobject_metadata) objects";
 
 pub(crate) async fn export(
     target: Target<'_>,
@@ -42,13 +50,28 @@ pub(crate) async fn export(
     output: &mut Output,
 ) -> Result<()> {
     let server = Server::connect(target, database).await?;
-    match server.yield_to_apps(write(&server, output)).await {
-        // The app may have dropped or renamed a table since the snapshot was taken.
-        Err(error) if mode == CopyMode::Rehearsal && error.reason().is_none() => {
-            Err(ApiError::service_unavailable(error.message))
-        }
-        written => written,
+    let export = server.yield_to_apps(write(&server, output));
+    if mode == CopyMode::Locked {
+        return export.await;
     }
+    let (before, _) = schema(&server).await?;
+    let error = match export.await {
+        Err(error) if error.reason().is_none() => error,
+        written => return written,
+    };
+    // A table that was dropped or renamed after the snapshot fails the export, and so does a long lock.
+    let (after, is_locked) = schema(&server).await?;
+    if after == before && !is_locked {
+        return Err(ApiError::service_unavailable(error.message));
+    }
+    let cause = format!("the app has changed or locked a table during the copy: {}", error.message);
+    Err(ApiError::conflict(cause).with_reason(REASON_YIELDED))
+}
+
+async fn schema(server: &Server<'_>) -> Result<(String, bool)> {
+    let row =
+        rows(&server.enter().await?, SCHEMA, &[]).await?.pop().ok_or_else(ApiError::unknown)?;
+    Ok((row.get(0), row.get(1)))
 }
 
 async fn write(server: &Server<'_>, output: &mut Output) -> Result<()> {

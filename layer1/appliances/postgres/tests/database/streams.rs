@@ -134,7 +134,10 @@ async fn a_stream_is_confined_explained_and_stopped() {
     streams_have_only_the_rights_of_the_owner(&server).await;
     a_function_without_a_search_path_is_named(&server).await;
     a_rehearsal_yields_to_the_app(&server).await;
+    a_dropped_table_interrupts_a_rehearsal(&server).await;
+    privileges_of_large_objects_have_no_limit(&server).await;
     an_abandoned_import_stops_its_statements(&server).await;
+    a_replaced_worker_cannot_reopen_a_copy(&server).await;
     server.stop().await;
 }
 
@@ -191,6 +194,39 @@ async fn a_rehearsal_yields_to_the_app(server: &Server) {
     assert_eq!(error.api().and_then(|it| it.reason()), Some(REASON_YIELDED), "{error}");
 }
 
+async fn a_dropped_table_interrupts_a_rehearsal(server: &Server) {
+    let shop = server.create().await;
+    run(&shop, "CREATE TABLE t ()").await;
+    // The export has its snapshot when it waits for the table.
+    let migration = "DO $$ BEGIN LOCK TABLE t; FOR attempt IN 1..1200 LOOP \
+          EXIT WHEN EXISTS (SELECT FROM pg_locks WHERE relation = 't'::regclass AND NOT granted); \
+          PERFORM pg_sleep(0.05); END LOOP; DROP TABLE t; END $$";
+    let export = async {
+        until_session(server, &shop, "wait_event = 'PgSleep'", true).await;
+        let export = server.provider.export(&shop, CopyMode::Rehearsal).await.unwrap();
+        export.finish(|_| {}).await.unwrap_err()
+    };
+    let (_, error) = tokio::join!(as_admin(server, &shop, migration), export);
+    assert_eq!(error.api().and_then(|it| it.reason()), Some(REASON_YIELDED), "{error}");
+    assert!(error.to_string().contains("does not exist"), "{error}");
+}
+
+async fn privileges_of_large_objects_have_no_limit(server: &Server) {
+    let target = server.create().await;
+    // These take as much memory as those of 100,000 objects.
+    let grant = format!("GRANT SELECT ON LARGE OBJECT 7 TO PUBLIC {};\n", " ".repeat(1 << 20));
+    let start = format!(
+        "ALTER DATABASE shop OWNER TO \"{}\";\nSELECT lo_create(7);\nCREATE TABLE t (n int);\nCREATE INDEX ON t (n);\n",
+        target.env["PGUSER"]
+    );
+    let stream = [start.as_bytes(), grant.repeat(33).as_bytes(), b"\0", &piece("")].concat();
+    let import = server.provider.import(&target, CopyMode::Locked, |it| it.body(stream));
+    assert_eq!(import.await.unwrap().finish(|_| {}).await.unwrap(), [""; 0]);
+    let public =
+        "SELECT privilege_type FROM pg_largeobject_metadata, aclexplode(lomacl) WHERE grantee = 0";
+    assert_eq!(run(&target, public).await, "SELECT");
+}
+
 async fn an_abandoned_import_stops_its_statements(server: &Server) {
     let shop = server.create().await;
     let schema = "CREATE TABLE t AS SELECT 1 AS n; \
@@ -217,4 +253,17 @@ async fn an_abandoned_import_stops_its_statements(server: &Server) {
         until_session(server, &target, "backend_type = 'client backend'", false).await;
         server.api.delete(&format!("/databases?id={}&now=true", target.id)).await.unwrap();
     }
+}
+
+async fn a_replaced_worker_cannot_reopen_a_copy(server: &Server) {
+    let old = server.create().await;
+    server.api.delete(&format!("/databases?id={}", old.id)).await.unwrap();
+    ProviderClient::new(server.api.clone(), "/databases?fence=2").fence(&old.id).await.unwrap();
+    let request = serde_json::json!({ "restore": old.id });
+    let reopen = async |token: u8| -> Result<Provisioned, ClientError> {
+        server.api.post_json(&format!("/databases?fence={token}"), &request).await
+    };
+    let error = reopen(1).await.unwrap_err();
+    assert!(error.to_string().contains("another worker"), "{error}");
+    assert_eq!(reopen(2).await.unwrap().id, old.id);
 }

@@ -54,6 +54,12 @@ pub(crate) async fn copy(
     }
 }
 
+/// Whether both servers have the same stream. Otherwise the copy is a dump, which never yields to the app.
+pub(crate) async fn can_stream(source: &Inventory, target: &Endpoint) -> Result<bool, ClientError> {
+    let format = source.stream_format;
+    Ok(format != 0 && step(target, MoveStep::Inspect).await?.stream_format == format)
+}
+
 async fn copy_and_compare(
     source: &Endpoint,
     target: &Endpoint,
@@ -61,8 +67,7 @@ async fn copy_and_compare(
     mode: CopyMode,
     progress: &watch::Sender<CopyProgress>,
 ) -> Result<Copied, ClientError> {
-    let format = inventory.stream_format;
-    let is_streamed = format != 0 && step(target, MoveStep::Inspect).await?.stream_format == format;
+    let is_streamed = can_stream(&inventory, target).await?;
     let enter = |phase| progress.send_modify(|it| it.phase = phase);
     let counter = progress.clone();
     let count = move |bytes: Option<usize>| {

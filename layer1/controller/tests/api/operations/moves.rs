@@ -35,6 +35,13 @@ fn assert_stayed(world: &World<'_>, target: &FakeProvider) {
     assert_eq!(data(world, target), None);
 }
 
+/// Only a streamed move is rehearsed.
+fn enable_streams(servers: [&FakeProvider; 2]) {
+    for server in servers {
+        server.set_stream_format(1);
+    }
+}
+
 /// Holds a move at its lock, so that the calls of its rehearsal are over.
 async fn start_until_locked(
     world: &World<'_>,
@@ -91,6 +98,7 @@ async fn a_database_leaves_the_shared_server_and_is_upgraded() {
     request.options.version = Some("18".to_owned());
     let done = world.run(&world.owner, &request).await;
     assert_eq!(done.status, Complete, "{done:?}");
+    assert!(texts(&done).contains("move --undo"), "{done:?}");
     assert_moved(&world, &old.1, &new).await;
 
     // The database follows its owner to another team.
@@ -99,6 +107,10 @@ async fn a_database_leaves_the_shared_server_and_is_upgraded() {
     cluster.sql("UPDATE apps SET team = 'blue' WHERE name = 'a-owner'").await;
     let done = world.run(&world.owner, &world.request(Move)).await;
     assert_eq!(done.status, Complete, "{done:?}");
+    assert!(
+        texts(&done).contains("cannot be undone") && !texts(&done).contains("--undo"),
+        "{done:?}"
+    );
     assert_moved(&world, &new.1, &other).await;
 
     // Clients of 0.4.0 cannot decode the kind.
@@ -410,6 +422,7 @@ async fn a_move_of_0_5_0_continues_while_it_is_locked() {
         start_until_locked(&world, world.provider(), &world.request(Move)).await;
     cluster.kill_worker().await;
     drop(locked);
+    enable_streams([world.provider(), &target.1]);
     let downgrade = "UPDATE operations SET report = report - 'progress' || '{\"messages\": []}', \
         progress = progress #- '{moving,has_reported_losses}'";
     cluster.sql(downgrade).await;
@@ -434,6 +447,7 @@ async fn interrupt(tier: Tier, is_exact: bool) {
     let cluster = TestCluster::start().await;
     let target = cluster.team_server("default", "17").await;
     let source = cluster.provider("postgres");
+    enable_streams([source, &target.1]);
     if !is_exact {
         target.1.warn("not restored: an index");
     }

@@ -9,7 +9,7 @@ use std::io::Read;
 use appliance_provider::{ApiError, Result};
 use tokio_postgres::Client;
 
-use super::{Mode, Upload, command, ends_rows, unreadable};
+use super::{Mode, Upload, command, ends_rows, is_large_object_privilege, unreadable};
 use crate::databases::Database;
 use crate::load::Target;
 use crate::load::script::{Item, Statement};
@@ -66,7 +66,9 @@ impl Streamed {
             };
             let words = words(&statement);
             let resumes = upload.session.is_suspended() && ends_rows(&words);
-            if postponed.is_empty() && !resumes && !needs_rows(&words) {
+            let can_run = postponed.is_empty() && !resumes && !needs_rows(&words);
+            // There may be millions of large objects, and their privileges depend on nothing that is postponed.
+            if can_run || is_large_object_privilege(&words) {
                 upload.statement(statement).await?;
                 upload.check_report()?;
                 continue;

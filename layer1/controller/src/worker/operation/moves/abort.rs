@@ -57,10 +57,13 @@ impl Run<'_> {
             return Ok(());
         }
         let target = self.side(plan.target.as_deref(), resource).await?;
+        if self.operation.request.undo {
+            // The target is the old copy. Another undo finds it only if its server lists it again.
+            self.fence(&target, persistent).await?;
+            return target.remove(self, Data::Keep).await.map_err(persistent);
+        }
         self.fence(&target, after_call).await?;
-        // The target of an undo is the old copy, which stays available for another attempt.
-        let data = if self.operation.request.undo { Data::Keep } else { Data::Destroy };
-        target.remove(self, data).await.map_err(after_call)
+        target.remove(self, Data::Destroy).await.map_err(after_call)
     }
 
     /// Returns false if the move has created no server, or another database has come to use it.
@@ -105,7 +108,7 @@ impl Run<'_> {
             (Some(_), _) => {
                 format!("The database may still be locked: {cause}. Run the move again.")
             }
-            (None, true) => format!("The old copy is unused, but may not expire: {cause}"),
+            (None, true) => format!("The old copy may still be open, so that it neither expires nor allows an undo: {cause}"),
             (None, false) => {
                 format!("An incomplete copy stays on the other server until the next move: {cause}")
             }

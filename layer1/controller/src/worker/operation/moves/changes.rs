@@ -66,12 +66,27 @@ pub(super) fn since(then: &Summary, contents: &Contents) -> Vec<String> {
     lines
 }
 
+/// The collections whose documents have no checksum. MongoDB's provider reports them and its views without a state.
+pub(super) fn not_compared(contents: &Contents) -> Option<String> {
+    let stateless = contents.iter().filter(|(_, state)| state.is_empty());
+    let mut names = stateless.filter_map(|(name, _)| name.strip_prefix("the collection "));
+    let mut listed = Vec::from_iter(names.by_ref().take(MAX_LISTED).map(clean));
+    let omitted = names.count();
+    if omitted > 0 {
+        listed.push(format!("and {omitted} more"));
+    }
+    (!listed.is_empty()).then(|| listed.join(", "))
+}
+
+fn clean(name: &str) -> String {
+    name.chars().filter(|it| !it.is_control()).take(MAX_NAME).collect()
+}
+
 /// Those with rows come first. A team may control its provider, so names are cleaned and states only hashed.
 fn objects(contents: &Contents) -> Vec<(String, Object)> {
     let mut objects = Vec::from_iter(contents.iter().map(|(name, state)| {
-        let name = name.chars().filter(|it| !it.is_control()).take(MAX_NAME).collect::<String>();
         let rows = state.split_once(" rows").and_then(|(count, _)| count.parse().ok());
-        (name, Object { rows, digest: digest([state.as_str()]) })
+        (clean(name), Object { rows, digest: digest([state.as_str()]) })
     }));
     objects.sort_by_key(|(_, object)| object.rows.is_none());
     objects

@@ -20,26 +20,37 @@ use crate::worker::operation::{Failure, Next, Run, Step};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const INEXACT: &str =
     "cannot copy the database exactly. Repair or drop these objects, and try again";
+const OUTDATED: &str = "one of the servers is not updated yet, so a rehearsal could block the app's queries. A cluster \
+     admin can update it with `flynn-host update --restart-database`";
 
 impl Run<'_> {
     /// The next stage discards the copy, so that a failure to do so does not repeat the rehearsal.
     pub(super) async fn rehearse(&mut self) -> Step {
         let plan = self.plan()?;
+        let (source, target, _) = self.sides().await?;
+        self.discard(&target).await?;
+        let inventory = create_empty(&source, &target).await?;
+        refuse_any("cannot move the database", &inventory.obstacles)?;
+        let is_dry_run = self.operation.request.dry_run;
+        let can_stream = move_copy::can_stream(&inventory, &target.endpoint).await;
+        if !can_stream.map_err(|error| after_call(target.error(&error)))? {
+            if is_dry_run {
+                return Err(Failure::Final(format!("cannot rehearse the move: {OUTDATED}")));
+            }
+            self.warn(format!("Moving without a rehearsal: {OUTDATED}."));
+            return Ok(self.save(Next::Stage(Stage::Copy)).await?);
+        }
         self.note(format!(
             "Rehearsing the copy of {} from {}. The database stays available...",
             Bytes(plan.bytes).rounded(),
             server_title(plan.source.as_deref())
         ));
-        let (source, target, _) = self.sides().await?;
-        self.discard(&target).await?;
-        let inventory = create_empty(&source, &target).await?;
-        refuse_any("cannot move the database", &inventory.obstacles)?;
+        self.save(Next::Continue).await?;
         let started = Instant::now();
         let progress = watch::Sender::default();
         let rehearsal = copy(&source, &target, inventory, CopyMode::Rehearsal, &progress);
         let copied = self.with_progress(&progress, rehearsal).await?;
         let duration = started.elapsed();
-        let is_dry_run = self.operation.request.dry_run;
         match copied.interruption {
             Some(cause) if is_dry_run || self.operation.progress.attempts < COPY_RETRIES => {
                 return Err(Failure::Temporary(cause, COPY_RETRIES));

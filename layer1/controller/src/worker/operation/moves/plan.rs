@@ -14,6 +14,7 @@ use crate::apps::databases;
 use crate::apps::resources::moves;
 use crate::apps::resources::servers::{self, Placement, growth, size};
 use crate::error::{Error, Result};
+use crate::store;
 use crate::store::operations::{Move, Stage};
 use crate::worker::operation::{Failure, Next, Run, Step};
 
@@ -80,6 +81,15 @@ impl Run<'_> {
             return Ok(());
         }
         let server = server_title(to.name());
+        let id = self.operation.report.resource.as_ref().ok_or(Error::NotFound)?;
+        if store::database_moves::was_undone(&self.worker.client().await?, id, to.name()).await? {
+            let flag = to.name().map(|name| format!(" --server {name}")).unwrap_or_default();
+            return Err(Failure::Final(format!(
+                "the move would replace the copy that an undo has left on {server}, whose writes may exist nowhere \
+                 else: if you no longer need them, delete it with `flynn resource purge {} {}{flag}`",
+                self.operation.report.provider, target.endpoint.resource.id
+            )));
+        }
         if self.operation.request.dry_run {
             return Err(Failure::Final(format!(
                 "a rehearsal would replace the old copy of this database that {server} keeps: if you no longer need \

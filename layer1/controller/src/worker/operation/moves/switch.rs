@@ -36,6 +36,9 @@ impl Run<'_> {
         let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
         store::resources::update_env(&change, &id, &resource).await?;
         store::database_moves::set_checksums(&change, &id, checksums).await?;
+        if self.operation.request.undo {
+            store::database_moves::mark_undone(&change, &id).await?;
+        }
         store::resources::announce(&mut change, EventType::Resource, &resource)?;
         // They all lose the database otherwise, so the author needs no role on them.
         let apps = resource.apps.into_iter();
@@ -78,11 +81,16 @@ impl Run<'_> {
         self.fence(&source, persistent).await?;
         source.remove(self, Data::Keep).await.map_err(persistent)?;
         let (engine, _) = moves::engine(&self.operation.report.provider)?;
+        let id = self.operation.report.resource.as_ref().ok_or(Error::NotFound)?;
+        let has_left_team =
+            store::database_moves::has_left_team(&self.worker.client().await?, id).await?;
+        let undo = match has_left_team {
+            true => "It is on a server of another team, so this cannot be undone.".to_owned(),
+            false => format!("Until then, `flynn {} move --undo` returns to it.", engine.command),
+        };
+        let age = if is_undo { "newer" } else { "old" };
         self.note(format!(
-            "The {} copy stays locked, and is deleted like a removed database. Until then, `flynn {} move --undo` \
-             returns to it.",
-            if is_undo { "newer" } else { "old" },
-            engine.command
+            "The {age} copy stays locked, and is deleted like a removed database. {undo}"
         ));
         Ok(self.save(Next::Finish).await?)
     }

@@ -191,9 +191,13 @@ impl Run<'_> {
                 return None;
             }
         };
+        let not_compared = changes::not_compared(&contents);
         match then.map(|then| changes::since(&then, &contents)) {
             None => {
                 self.warn("Cannot list the tables that differ: the move has stored no checksums.")
+            }
+            Some(lines) if lines.is_empty() && not_compared.is_some() => {
+                self.note("The collections that were compared are unchanged.")
             }
             Some(lines) if lines.is_empty() => {
                 self.note("The checksums show no change since then.")
@@ -204,6 +208,11 @@ impl Run<'_> {
                     self.warn(format!("  {line}"));
                 }
             }
+        }
+        if let Some(names) = not_compared {
+            self.warn(format!(
+                "Collections that expire documents, and views, are not compared and may have changed: {names}"
+            ));
         }
         Some(changes::summarize(&contents))
     }

@@ -7,7 +7,7 @@ use fixture::{Call, FakeProvider, TestCluster};
 use kit_http::ApiError;
 use serde_json::{Value, json};
 
-use super::{World, assert_stayed, texts};
+use super::{World, assert_stayed, enable_streams, texts};
 use crate::database_servers::create_template;
 
 const GB: u64 = 1 << 30;
@@ -25,7 +25,9 @@ async fn run(
     let cluster = world.cluster;
     cluster.kill_worker().await;
     let started = world.start(&world.owner, request).await;
-    prepare(&cluster.server_provider(&format!("postgres-{}", started.id)).await);
+    let target = cluster.server_provider(&format!("postgres-{}", started.id)).await;
+    enable_streams([world.provider(), &target]);
+    prepare(&target);
     cluster.start_worker().await;
     world.follow(started).await
 }
@@ -42,7 +44,7 @@ async fn a_new_server_is_like_the_old_one_and_stays_only_after_a_success() {
     assert_eq!(run(&world, &first, |_| {}).await.error, None);
 
     let upgrade = request(&world, json!({"version": "18"}));
-    let reject = |it: &FakeProvider| it.fail_next(Call::Restore, ApiError::validation_plain("no"));
+    let reject = |it: &FakeProvider| it.fail_next(Call::Import, ApiError::validation_plain("no"));
     let done = run(&world, &upgrade, reject).await;
     assert!(done.error.is_some() && texts(&done).contains("Removing server"), "{done:?}");
     assert_eq!(servers().await.len(), 1);
@@ -68,6 +70,7 @@ async fn a_database_that_does_not_fit_is_never_locked() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let (name, target) = cluster.team_server("default", "17").await;
+    enable_streams([world.provider(), &target]);
     let hint = format!("flynn resource resize {name} --disk");
     target.set_usable_space(1);
     let done = world.run(&world.owner, &world.request(Move)).await;

@@ -7,7 +7,9 @@ use controller_api::OperationStatus::{Complete, Failed};
 use fixture::{Call, TestCluster, eventually};
 use kit_http::ApiError;
 
-use super::{World, assert_moved, assert_stayed, start_until_locked, texts, writable};
+use super::{
+    World, assert_moved, assert_stayed, enable_streams, start_until_locked, texts, writable,
+};
 use crate::stages::cancel;
 
 #[tokio::test]
@@ -15,20 +17,21 @@ async fn a_rehearsal_keeps_the_database_available() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let (_, target) = cluster.team_server("default", "17").await;
+    enable_streams([world.provider(), &target]);
     let dry_run = OperationRequest { dry_run: true, ..world.request(Move) };
     let done = world.run(&world.owner, &dry_run).await;
     assert!(done.status == Complete && texts(&done).contains("Expect a pause of"), "{done:?}");
     assert!(!texts(&done).contains("Locking"), "{done:?}");
     assert_stayed(&world, &target);
 
-    target.fail_next(Call::Restore, ApiError::validation_plain("unaccent does not exist"));
+    target.fail_next(Call::Import, ApiError::validation_plain("unaccent does not exist"));
     let done = world.run(&world.owner, &world.request(Move)).await;
     assert!(done.error.as_ref().unwrap().contains("unaccent does not exist"), "{done:?}");
     assert!(!texts(&done).contains("Locking"), "{done:?}");
     assert_stayed(&world, &target);
 
     // Progress is stored after a second, so this rehearsal takes longer than the maximum.
-    let loading = target.pause_before(Call::Restore);
+    let loading = target.pause_before(Call::Import);
     let limited = OperationRequest { max_pause: Some(1), ..world.request(Move) };
     let started = world.start(&world.owner, &limited).await;
     loading.reached().await;
@@ -50,16 +53,17 @@ async fn a_move_continues_if_its_rehearsal_keeps_blocking_the_app() {
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let target = cluster.team_server("default", "17").await;
     let source = world.provider();
-    let mut dumping = source.pause_before(Call::Dump);
+    enable_streams([source, &target.1]);
+    let mut exporting = source.pause_before(Call::Export);
     let started = world.start(&world.owner, &world.request(Move)).await;
     for _ in 0..3 {
-        dumping.reached().await;
+        exporting.reached().await;
         assert_eq!(writable(&world, [source, &target.1]), [true, false]);
         let yielded = ApiError::conflict("a statement waits").with_reason(REASON_YIELDED);
-        source.fail_next(Call::Dump, yielded);
-        dumping = source.pause_before(Call::Dump);
+        source.fail_next(Call::Export, yielded);
+        exporting = source.pause_before(Call::Export);
     }
-    drop(dumping);
+    drop(exporting);
     let done = world.follow(started).await;
     assert!(done.status == Complete && texts(&done).contains("without a rehearsal"), "{done:?}");
     assert_moved(&world, source, &target).await;

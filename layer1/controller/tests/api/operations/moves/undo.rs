@@ -3,7 +3,8 @@
 use controller_api::OperationKind::{Move, Rotate};
 use controller_api::OperationStatus::Complete;
 use controller_api::{OperationRequest, PurgeRequest, Resource};
-use fixture::{FakeProvider, TestCluster};
+use fixture::{Call, FakeProvider, TestCluster};
+use kit_http::ApiError;
 
 use super::{World, data, texts, writable};
 use crate::stages::{Rounds, Tier};
@@ -24,6 +25,72 @@ fn upgrade(world: &World<'_>, version: &str) -> OperationRequest {
 fn is_kept(world: &World<'_>, server: &FakeProvider) -> bool {
     let id = &world.resource.external_id;
     server.databases().iter().any(|it| it.id == *id && it.removed_at.is_some())
+}
+
+async fn purge(world: &World<'_>, server: &str) {
+    let request =
+        PurgeRequest { id: world.resource.external_id.clone(), server: Some(server.to_owned()) };
+    world.cluster.api().purge_copy("postgres", &request).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_move_replaces_an_old_copy_but_not_what_an_undo_has_left() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    cluster.team_server("default", "17").await;
+    let (name, new) = cluster.team_server("default", "18").await;
+    cluster.team_server("default", "19").await;
+    let complete = async |request: OperationRequest| {
+        let done = world.run(&world.owner, &request).await;
+        assert_eq!(done.status, Complete, "{done:?}");
+        texts(&done)
+    };
+    complete(upgrade(&world, "18")).await;
+    new.set_data(&world.resource.external_id, NEW);
+    // The copy stays protected when it is no longer that of the last move.
+    for request in [undo(&world), upgrade(&world, "17")] {
+        complete(request).await;
+        let done = world.run(&world.owner, &upgrade(&world, "18")).await;
+        assert!(done.error.as_ref().is_some_and(|it| it.contains("resource purge")), "{done:?}");
+        assert!(is_kept(&world, &new) && data(&world, &new).unwrap() == NEW);
+    }
+    purge(&world, &name).await;
+    complete(upgrade(&world, "18")).await;
+    complete(upgrade(&world, "19")).await;
+    assert!(complete(upgrade(&world, "18")).await.contains("replaces the old copy"));
+}
+
+#[tokio::test]
+async fn a_failed_undo_closes_the_old_copy_after_an_outage() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    cluster.team_server("default", "17").await;
+    let old = world.provider();
+    assert_eq!(world.run(&world.owner, &world.request(Move)).await.status, Complete);
+    old.fail_next(Call::Unlock, ApiError::validation_plain("refused on purpose"));
+    let closing = old.pause_before(Call::Remove);
+    let started = world.start(&world.owner, &undo(&world)).await;
+    closing.reached().await;
+    // Only a persistent call is repeated after this error.
+    old.fail_next(Call::Remove, ApiError::unknown());
+    drop(closing);
+    let done = world.follow(started).await;
+    assert!(done.error.is_some() && is_kept(&world, old), "{done:?}");
+    assert_eq!(world.run(&world.owner, &undo(&world)).await.status, Complete);
+}
+
+#[tokio::test]
+async fn a_preview_names_the_collections_without_a_checksum() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let (_, new) = cluster.team_server("default", "17").await;
+    new.add_object("the collection \"sessions\"");
+    new.add_object("the view totals");
+    assert_eq!(world.run(&world.owner, &world.request(Move)).await.status, Complete);
+    let preview = OperationRequest { dry_run: true, ..undo(&world) };
+    let text = texts(&world.run(&world.owner, &preview).await);
+    assert!(text.contains("not compared and may have changed: \"sessions\""), "{text}");
+    assert!(!text.contains("no change") && !text.contains("totals"), "{text}");
 }
 
 #[tokio::test]
@@ -101,8 +168,7 @@ async fn an_undo_is_refused_without_a_usable_old_copy() {
     let done = world.run(&world.owner, &OperationRequest { dry_run: true, ..undo(&world) }).await;
     assert!(done.status == Complete && texts(&done).contains("stored no checksums"), "{done:?}");
 
-    let purge = PurgeRequest { id: world.resource.external_id.clone(), server: Some(old_name) };
-    cluster.api().purge_copy("postgres", &purge).await.unwrap();
+    purge(&world, &old_name).await;
     refuse(undo(&world), "no longer keeps the old copy").await;
     assert_eq!(writable(&world, [&old, &new]), [false, true]);
 }
@@ -110,7 +176,7 @@ async fn an_undo_is_refused_without_a_usable_old_copy() {
 #[tokio::test]
 async fn every_stage_is_interrupted() {
     let cluster = TestCluster::start().await;
-    let (_, new) = cluster.team_server("default", "17").await;
+    let (name, new) = cluster.team_server("default", "17").await;
     let old = cluster.provider("postgres");
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let mut rounds = Rounds::start(&cluster, "operations", Tier::Stages).await.without_updates();
@@ -128,6 +194,7 @@ async fn every_stage_is_interrupted() {
         assert!(is_kept(&world, if is_moved { old } else { &new }), "{round:?}");
         if !is_moved {
             world.assert_apps_connect().await;
+            purge(&world, &name).await;
         }
     }
 }
