@@ -348,7 +348,7 @@ async fn replicas_follow_the_hosts_except_for_previews() {
          (SELECT id FROM apps WHERE name = 'shop')) WHERE name = 'blog'"
     );
     cluster.sql(&mark).await;
-    let main = world.server(&world.add("shop", json!({})).await.unwrap()).await;
+    let main = world.server(&world.add("shop", json!({"memory": 4 * GB})).await.unwrap()).await;
     let preview = cluster.post("/providers/postgres/resources", r#"{"apps": ["blog"]}"#).await.ok();
     let previews = world.server(&serde_json::from_value(preview).unwrap()).await;
     assert_eq!((main.kind, main.replicas), (ServerKind::Team, 3));
@@ -360,6 +360,14 @@ async fn replicas_follow_the_hosts_except_for_previews() {
     assert_eq!(api.change_team_server(&single.name, &replicas(3)).await.unwrap().replicas, 3);
     let refused = api.change_team_server(&main.name, &replicas(1)).await.unwrap_err();
     assert!(refused.to_string().contains("cannot shrink"), "{refused}");
+
+    let resize = async |memory| {
+        let change = TeamServerChange { memory: Some(memory), ..TeamServerChange::default() };
+        api.change_team_server(&main.name, &change).await
+    };
+    let refused = resize(GB / 4).await.unwrap_err();
+    assert!(refused.to_string().ends_with("resize in steps, first to 299MB"), "{refused}");
+    resize(299 << 20).await.unwrap();
 }
 
 #[tokio::test]

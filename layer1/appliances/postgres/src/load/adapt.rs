@@ -25,8 +25,9 @@ pub(super) fn setting(sql: &str, database: &str) -> Vec<String> {
     }
     let mut statements =
         vec![format!("ALTER {role}DATABASE {} SET {assignment}", quote_identifier(database))];
-    // The functions that generated columns and constraints call may depend on it.
-    if name == "search_path" {
+    // The functions that generated columns and constraints call may depend on the first. The dump's session, which was
+    // the superuser's, wrote `money` in the database's locale.
+    if name == "search_path" || (name == "lc_monetary" && role.is_empty()) {
         statements.push(format!("SET {assignment}"));
     }
     statements
@@ -41,6 +42,16 @@ pub(super) fn comment(sql: &str, database: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn money_is_read_in_the_locale_in_which_it_was_written() {
+        let change = "SET lc_monetary TO 'de_DE.UTF-8';";
+        assert_eq!(
+            setting(&format!("ALTER DATABASE old {change}"), "new"),
+            [format!("ALTER DATABASE \"new\" {change}"), change.to_owned()]
+        );
+        assert_eq!(setting(&format!("ALTER ROLE app IN DATABASE old {change}"), "new").len(), 1);
+    }
 
     #[test]
     fn the_disk_guard_is_not_copied() {

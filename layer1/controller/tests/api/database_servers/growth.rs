@@ -223,6 +223,7 @@ async fn a_server_grows_before_a_dump_is_loaded() {
         storage.sizes(&name).1
     };
     assert_eq!(load(None).await, 2 * GB);
+    assert_eq!(load(Some(u64::MAX)).await, 2 * GB);
     assert_eq!(load(Some(GB)).await, 4 * GB);
     // It cannot grow during the load now, so the dump is assumed to be compressed.
     storage.require_restarts();

@@ -2,8 +2,8 @@
 
 use axum::extract::Path;
 use controller_api::{
-    App, META_DATABASE_DISK, META_DATABASE_FIXED_DISK, META_DATABASE_REPLICAS, Resource, Role,
-    ScaleRequest, ServerSpace, TeamServer, TeamServerChange,
+    App, DatabaseEngine, META_DATABASE_DISK, META_DATABASE_FIXED_DISK, META_DATABASE_REPLICAS,
+    Resource, Role, ScaleRequest, ServerSpace, TeamServer, TeamServerChange,
 };
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
@@ -144,6 +144,11 @@ async fn plan(
     }
     if after.memory < before.memory {
         super::settings::check_resize(&edit.base, after.memory)?;
+        if before.replicas > 1
+            && server.database_provider() == Some(DatabaseEngine::POSTGRES.provider)
+        {
+            super::settings::check_lock_table(&edit.base, before.memory, after.memory)?;
+        }
     }
     if after.replicas < before.replicas {
         return Err(Error::field("replicas", format!("are {} and {moves}", before.replicas)));

@@ -286,8 +286,10 @@ pub(crate) async fn prepare_for_dump(
         return Ok(());
     };
     let expected = |server: &Assessment| match server.replicas.iter().all(|it| it.grows_online) {
+        // The size is the client's claim, and volumes never shrink.
+        _ if size > server.reachable_space() => 0,
         // It can still grow during the load.
-        true => size,
+        true => size.min(MAX_DUMP_GUESS.0),
         false => size.saturating_mul(DUMP_FACTOR).min(MAX_DUMP_GUESS.0).max(size.saturating_mul(2)),
     };
     Box::pin(grow_for(controller, &server, 0, expected)).await

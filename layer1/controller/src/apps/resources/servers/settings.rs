@@ -2,8 +2,8 @@
 //! deployment, and whatever keeps the release keeps them.
 
 use appliance_api::driver::DatabaseStatus;
-use appliance_api::limits::resize_command;
-use appliance_api::settings::{self, AllowList, SettingError, VARIABLE, Values};
+use appliance_api::limits::{postgres_connections, postgres_locks, resize_command};
+use appliance_api::settings::{self, AllowList, MAX_LOCKS, SettingError, VARIABLE, Values};
 use axum::extract::Path;
 use controller_api::{
     App, DatabaseEngine, DeploymentStatus, Release, ServerSetting, ServerSettings,
@@ -29,6 +29,8 @@ use crate::store::change::Change;
 const MEMORY_SETTINGS: [&str; 2] = ["maintenance_work_mem", "work_mem"];
 /// Each of them can be the memory limit divided by this.
 const MEMORY_DIVISOR: u64 = 4;
+/// The estimated bytes that PostgreSQL allocates at its start for each entry of the lock table.
+const LOCK_SIZE: u64 = 170;
 
 /// `GET /database-servers/:name/settings`
 pub(crate) async fn get(
@@ -168,6 +170,24 @@ pub(super) fn check_resize(release: &Release, memory: u64) -> Result<()> {
     let Some(Excess { problem, most }) = excess(release, memory) else { return Ok(()) };
     Err(Error::invalid(format!(
         "{problem}: choose more memory, or first run `flynn pg settings set {most}`"
+    )))
+}
+
+/// Refuses a memory limit in which a restarted PostgreSQL replica could not follow its primary: until the primary has
+/// restarted too, the replica needs a lock table as large as the primary's.
+pub(super) fn check_lock_table(release: &Release, before: u64, after: u64) -> Result<()> {
+    let checked = settings::POSTGRES.parse(release.env.get(VARIABLE).map(String::as_str));
+    let locks = checked.ok().and_then(|mut it| it.remove(MAX_LOCKS));
+    let locks = locks.map_or(postgres_locks(before).into(), i64::unsigned_abs);
+    let needed = u64::from(postgres_connections(before)) * locks * LOCK_SIZE * MEMORY_DIVISOR;
+    if after >= needed.min(before / 2) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "the replicas could not start with {} of memory while the primary has {}: resize in steps, first to {}",
+        Bytes(after).rounded(),
+        Bytes(before).rounded(),
+        Bytes::mib(needed.min(before / 2).div_ceil(1 << 20))
     )))
 }
 
