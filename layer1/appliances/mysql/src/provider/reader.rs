@@ -70,7 +70,11 @@ pub(super) async fn salt(server: &mut Connection, owner: &str) -> Result<Option<
 }
 
 /// Stores the salt first, because an account without one would get the password of an earlier login.
-async fn add(server: &mut Connection, database: &Database, salt: u64) -> Result<DatabaseLogin> {
+pub(super) async fn add(
+    server: &mut Connection,
+    database: &Database,
+    salt: u64,
+) -> Result<DatabaseLogin> {
     let columns = "owner CHAR(32) PRIMARY KEY, salt BIGINT UNSIGNED NOT NULL";
     server.execute(format!("CREATE TABLE IF NOT EXISTS {SALTS} ({columns})")).await?;
     server.execute(format!("REPLACE INTO {SALTS} VALUES ('{}', {salt})", database.user)).await?;

@@ -9,7 +9,7 @@ use super::load::{invalid, load_script};
 use super::rotation::{end_sessions, lock_out};
 use super::tables::drop_placeholders;
 use super::warnings::Warnings;
-use super::{Databases, find, swap};
+use super::{Databases, find, reader, swap};
 use crate::accounts::CONSOLE;
 use crate::wire::Connection;
 
@@ -112,8 +112,14 @@ impl Databases {
         // A restore drops the user that ran the dump, and with it all access that the dump has arranged.
         let mut server = self.connect_and_lock(name).await?;
         swap::set_password(&mut server, user, name, password).await?;
+        // The read-only login is created again, so that only its own privileges remain.
+        let salt = reader::salt(&mut server, user).await?;
+        reader::remove(&mut server, user).await?;
         if !lock_out(&mut server, user, name).await? {
             return Err(invalid("the stream has granted access to other users"));
+        }
+        if let Some(salt) = salt {
+            reader::add(&mut server, &database, salt).await?;
         }
         drop_placeholders(&mut server, &marker, name).await?;
         Ok(warnings.into_vec())

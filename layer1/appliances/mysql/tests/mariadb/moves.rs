@@ -80,6 +80,47 @@ async fn a_locked_database_is_copied_and_compared() {
     platform.stop().await;
 }
 
+/// The target gets the login before the stream. A rotation changes its password, and a console adds another login.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_database_with_further_logins_is_copied() {
+    let volume = volume();
+    let platform = Platform::start(volume.path()).await;
+    let provider = &platform.provider;
+    let source = platform.create().await;
+    query(&source, "CREATE TABLE t AS SELECT 1 AS a");
+    reader(&platform, &source, LoginRequest::AddReadOnly).await.unwrap();
+    let source = provider.rotate(&source).await.unwrap();
+    provider.login(&source, LoginRequest::Console).await.unwrap();
+    for mode in [CopyMode::Rehearsal, CopyMode::Locked] {
+        let target = platform.create().await;
+        let original = provider.move_step(&source, &MoveStep::Checksum).await.unwrap();
+        assert!(original.has_read_only_login && original.obstacles.is_empty(), "{original:?}");
+        provider.restore_read_only_login(&target, original.read_only_salt).await.unwrap();
+        let login = reader(&platform, &target, LoginRequest::GetReadOnly).await.unwrap();
+        let data = provider.export(&source, mode).await.unwrap().into_data();
+        let loading = provider.import(&target, mode, |it| it.body_stream(data)).await.unwrap();
+        loading.finish(|_| {}).await.unwrap();
+        let copy = provider.move_step(&target, &MoveStep::Checksum).await.unwrap();
+        assert_eq!(original.differences(&copy), Vec::<String>::new());
+        assert_eq!(run(&login, "SELECT a FROM t").await.unwrap(), ["1"]);
+        run(&login, "DELETE FROM t").await.unwrap_err();
+    }
+
+    // A stream cannot give the login more privileges.
+    let target = platform.create().await;
+    let login = reader(&platform, &target, LoginRequest::AddReadOnly).await.unwrap();
+    let user = &target.env["MYSQL_USER"];
+    run(&target, &format!("GRANT PROXY ON `{user}` TO `{user}` WITH GRANT OPTION")).await.unwrap();
+    let script = format!(
+        "{FIRST_LINE}CREATE TABLE t (a int);\nGRANT DELETE ON `{}`.* TO `{}`;\n-- Dump completed\n",
+        target.env["MYSQL_DATABASE"], login.env["MYSQL_USER"]
+    );
+    import(&platform, &target, script).await.unwrap();
+    assert_eq!(run(&login, "SELECT COUNT(*) FROM t").await.unwrap(), ["0"]);
+    run(&login, "DELETE FROM t").await.unwrap_err();
+    platform.stop().await;
+}
+
 async fn check_untrusted_streams(platform: &Platform, other: &Provisioned) {
     let target = platform.create().await;
     let user = &target.env["MYSQL_USER"];
