@@ -29,6 +29,7 @@ async fn the_old_copies_of_a_database_are_listed_and_purged() {
         (id.clone(), "use --server default-postgres-17 or --server postgres"),
         (format!("{id} --server default-postgres-18"), "keeps no copy with this ID"),
         ("nope".to_owned(), "`flynn resource removed postgres` lists the copies"),
+        ("5f1c0c1e-8a54-4d0b-9d3e-2b7a6c4f9e10".to_owned(), "not the resources' UUIDs"),
     ] {
         let output = user.flynn(&format!("resource purge -y postgres {arguments}")).await;
         assert!(output.status == 1 && output.err.contains(expected), "{output:?}");

@@ -81,8 +81,12 @@ pub(super) async fn purge(
     let (copy, name) = match (selected.next(), selected.next()) {
         (Some(only), None) => only,
         _ if copies.is_empty() => {
-            return Err(Error::msg(format!("{provider} keeps no copy with the ID {id:?}"))
-                .hint(format!("`flynn resource removed {provider}` lists the copies")));
+            let hint = format!(
+                "`flynn resource removed {provider}` lists the copies and their IDs, which are not the resources' UUIDs"
+            );
+            return Err(
+                Error::msg(format!("{provider} keeps no copy with the ID {id:?}")).hint(hint)
+            );
         }
         _ => {
             let text = match server {

@@ -236,6 +236,15 @@ pub(crate) async fn insert(change: &mut Change<'_>, resource: Resource) -> Resul
     Ok(resource)
 }
 
+/// Gives a restored resource the former servers of its last record, so that its last move can still be undone.
+pub(crate) async fn inherit_moves(change: &Change<'_>, restored: &Resource) -> Result<()> {
+    let query = "UPDATE resources SET former_servers = coalesce((SELECT former_servers FROM resources AS removed \
+           WHERE (removed.provider_id, removed.external_id) = (resources.provider_id, resources.external_id) \
+             AND removed.server IS NOT DISTINCT FROM resources.server AND removed.deleted_at IS NOT NULL \
+           ORDER BY removed.deleted_at DESC LIMIT 1), '[]') WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&rows::text_of(restored.id.as_ref())]).await
+}
+
 pub(crate) async fn link(change: &Change<'_>, resource: &Resource, apps: &[AppId]) -> Result<()> {
     let query =
         "INSERT INTO app_resources (app_id, resource_id) VALUES ($1::text::uuid, $2::text::uuid)";

@@ -51,6 +51,12 @@ pub(crate) async fn streams_are_checked_and_can_be_abandoned(provider: &Provider
         assert_eq!(refused.unwrap_err(), "the MongoDB archive is truncated");
     }
 
+    // The target gets the read-only login before the stream.
+    let target = provider.create().await;
+    let read_only = reader(provider, &target, LoginRequest::AddReadOnly).await.unwrap();
+    import(provider, &target, CopyMode::Locked, stream.clone()).await.unwrap();
+    assert_eq!(provider.connect(&read_only).await.unwrap().documents("items").await.len(), 2);
+
     // The app has removed a duplicate and created a unique index, just after the snapshot.
     let mut raced = stream.clone();
     let at = raced.windows(6).position(|it| it == b"sparse").unwrap();

@@ -117,7 +117,8 @@ impl ProvisionRequest {
                 ..Resource::default()
             };
             store::provision_requests::delete(change.tx(), &self.id).await?;
-            let resource = insert(&mut change, &self.provider, resource).await?;
+            let removed = self.config["restore"].as_str();
+            let resource = insert(&mut change, &self.provider, resource, removed).await?;
             change.commit().await?;
             Ok(resource)
         };
@@ -171,11 +172,13 @@ impl ProvisionRequest {
     }
 }
 
-/// Stores a resource that a provider has created or restored, within its owner's quota.
+/// Stores a resource that a provider has created or restored, within its owner's quota. `removed` is the external ID
+/// whose restore was requested.
 pub(crate) async fn insert(
     change: &mut Change<'_>,
     provider: &Provider,
     resource: Resource,
+    removed: Option<&str>,
 ) -> Result<Resource> {
     // A restored Redis may have a raised memory limit.
     let memory = match resource.apps.first() {
@@ -183,6 +186,9 @@ pub(crate) async fn insert(
         None => None,
     };
     let resource = store::resources::insert(change, resource).await?;
+    if removed == Some(resource.external_id.as_str()) {
+        store::resources::inherit_moves(change, &resource).await?;
+    }
     // Earlier attempts to restore this resource have nothing left to undo.
     store::provision_requests::delete_restores(change, provider, &resource.external_id).await?;
     if let Some(owner) = resource.apps.first() {

@@ -191,7 +191,8 @@ impl Run<'_> {
         let mut client = self.worker.client().await?;
         let mut change = self.begin(&mut client).await?;
         store::apps::lock(&change, &self.operation.report.app).await?;
-        let resource = requests::insert(&mut change, provider, resource).await?;
+        let removed = self.operation.request.removed.as_deref();
+        let resource = requests::insert(&mut change, provider, resource, removed).await?;
         let stage = match self.operation.report.kind {
             OperationKind::Fork | OperationKind::Recover => Stage::Copy,
             OperationKind::Add

@@ -72,7 +72,7 @@ impl Run<'_> {
         {
             return Err(Failure::Final(format!(
                 "the rehearsal took {seconds:.1} s, which exceeds the maximum pause of {limit} s: allow a longer \
-                 pause, or delete data and indexes that you do not need"
+                 pause, delete data and indexes that you do not need, or try again if locks or load have slowed it down"
             )));
         }
         self.note(format!(

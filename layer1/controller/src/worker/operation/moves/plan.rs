@@ -96,7 +96,15 @@ impl Run<'_> {
                  it, delete it with `flynn resource purge`"
             )));
         }
-        self.warn(format!("The move replaces the old copy of this database that {server} keeps."));
+        if self.operation.request.max_pause.is_some() {
+            return Err(Failure::Final(format!(
+                "the move would replace the old copy of this database that {server} keeps, even if --max-pause then \
+                 stops it: if you no longer need that copy, delete it with `flynn resource purge`"
+            )));
+        }
+        self.warn(format!(
+            "The move replaces the old copy of this database that {server} keeps, even if it then fails."
+        ));
         Ok(())
     }
 

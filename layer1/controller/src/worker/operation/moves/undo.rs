@@ -193,14 +193,12 @@ impl Run<'_> {
         };
         let not_compared = changes::not_compared(&contents);
         match then.map(|then| changes::since(&then, &contents)) {
-            None => {
-                self.warn("Cannot list the tables that differ: the move has stored no checksums.")
-            }
-            Some(lines) if lines.is_empty() && not_compared.is_some() => {
-                self.note("The collections that were compared are unchanged.")
-            }
+            None => self.warn(
+                "Cannot list the tables that differ: the move has stored no checksums, or the database was removed \
+                 since.",
+            ),
             Some(lines) if lines.is_empty() => {
-                self.note("The checksums show no change since then.")
+                self.note("The data that was compared is unchanged.")
             }
             Some(lines) => {
                 self.warn(format!("{subject} these changes:"));
@@ -214,6 +212,10 @@ impl Run<'_> {
                 "Collections that expire documents, and views, are not compared and may have changed: {names}"
             ));
         }
+        self.note(
+            "Rows and documents are compared, but definitions are not: changes to the schema, such as to indexes, \
+             columns, views or functions, may be missing here, and the old copy lacks them too.",
+        );
         Some(changes::summarize(&contents))
     }
 }

@@ -1,6 +1,6 @@
 //! The return to the old copy of a move.
 
-use controller_api::OperationKind::{Move, Rotate};
+use controller_api::OperationKind::{Move, Remove, Restore, Rotate};
 use controller_api::OperationStatus::Complete;
 use controller_api::{OperationRequest, PurgeRequest, Resource};
 use fixture::{Call, FakeProvider, TestCluster};
@@ -11,6 +11,8 @@ use crate::stages::{Rounds, Tier};
 
 const OLD: &[u8] = b"3 rows (checksum a)";
 const NEW: &[u8] = b"5 rows (checksum b)";
+const UNCHANGED: &str = "The data that was compared is unchanged.";
+const DEFINITIONS: &str = "but definitions are not";
 
 fn undo(world: &World<'_>) -> OperationRequest {
     OperationRequest { undo: true, ..world.request(Move) }
@@ -58,6 +60,34 @@ async fn a_move_replaces_an_old_copy_but_not_what_an_undo_has_left() {
     complete(upgrade(&world, "18")).await;
     complete(upgrade(&world, "19")).await;
     assert!(complete(upgrade(&world, "18")).await.contains("replaces the old copy"));
+}
+
+#[tokio::test]
+async fn a_move_is_undone_after_a_removal_and_a_restore() {
+    let cluster = TestCluster::start().await;
+    let mut world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let id = world.resource.external_id.clone();
+    let (_, old) = cluster.team_server("default", "17").await;
+    let (_, new) = cluster.team_server("default", "18").await;
+    world.provider().set_data(&id, OLD);
+    for version in ["17", "18"] {
+        assert_eq!(world.run(&world.owner, &upgrade(&world, version)).await.status, Complete);
+    }
+    new.set_data(&id, NEW);
+    let done = world.run(&world.owner, &world.request(Remove)).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    let restore =
+        OperationRequest { removed: Some(id), ..OperationRequest::new(Restore, "postgres") };
+    let done = world.run(&world.owner, &restore).await;
+    assert_eq!(done.status, Complete, "{done:?}");
+    world.resource.id = done.resource;
+    world.resource = serde_json::from_value(cluster.get(&world.path()).await.ok()).unwrap();
+    assert_eq!(writable(&world, [&old, &new]), [false, true]);
+
+    let done = world.run(&world.owner, &undo(&world)).await;
+    assert!(done.status == Complete && texts(&done).contains("was removed since"), "{done:?}");
+    assert_eq!(writable(&world, [&old, &new]), [true, false]);
+    assert!(data(&world, &old).unwrap() == OLD && is_kept(&world, &new));
 }
 
 #[tokio::test]
@@ -109,7 +139,7 @@ async fn an_undo_names_the_lost_writes_and_keeps_the_current_credentials() {
     assert_eq!(world.run(&world.owner, &upgrade(&world, "18")).await.status, Complete);
     let preview = OperationRequest { dry_run: true, ..undo(&world) };
     let done = world.run(&world.owner, &preview).await;
-    assert!(texts(&done).contains("no change since then"), "{done:?}");
+    assert!(texts(&done).contains(UNCHANGED) && texts(&done).contains(DEFINITIONS), "{done:?}");
 
     new.set_data(&id, NEW);
     assert_eq!(cluster.delete(&login).await.status, 200);
@@ -121,6 +151,7 @@ async fn an_undo_names_the_lost_writes_and_keeps_the_current_credentials() {
     let lost = "these changes:\n  table data has 5 rows instead of 3";
     let done = world.run(&world.owner, &preview).await;
     assert!(done.status == Complete && texts(&done).contains(lost), "{done:?}");
+    assert!(texts(&done).contains(DEFINITIONS), "{done:?}");
     assert!(is_kept(&world, &old) && writable(&world, [&old, &new]) == [false, true]);
 
     let done = world.run(&world.owner, &undo(&world)).await;
@@ -134,11 +165,11 @@ async fn an_undo_names_the_lost_writes_and_keeps_the_current_credentials() {
     // A second undo returns to the newer copy.
     assert_eq!(cluster.delete(&login).await.status, 200);
     let done = world.run(&world.owner, &undo(&world)).await;
-    assert!(done.status == Complete && texts(&done).contains("no change since then"), "{done:?}");
+    assert!(done.status == Complete && texts(&done).contains(UNCHANGED), "{done:?}");
     assert_eq!(writable(&world, [&old, &new]), [false, true]);
     assert!(data(&world, &new).unwrap() == NEW && reader().await.is_null());
     let done = world.run(&world.owner, &preview).await;
-    assert!(texts(&done).contains("no change since then"), "{done:?}");
+    assert!(texts(&done).contains(UNCHANGED), "{done:?}");
 }
 
 #[tokio::test]
@@ -157,6 +188,8 @@ async fn an_undo_is_refused_without_a_usable_old_copy() {
         assert_eq!(world.run(&world.owner, &upgrade(&world, version)).await.status, Complete);
     }
     refuse(OperationRequest { dry_run: true, ..upgrade(&world, "17") }, "would replace").await;
+    let limited = OperationRequest { max_pause: Some(60), ..upgrade(&world, "17") };
+    refuse(limited, "even if --max-pause").await;
     cluster.post("/teams", r#"{"name": "blue"}"#).await.ok();
     cluster.sql("UPDATE apps SET team = 'blue' WHERE name = 'a-owner'").await;
     refuse(undo(&world), "a server of another team").await;
