@@ -14,8 +14,8 @@ pub(crate) mod resource;
 pub(crate) mod restore;
 pub(crate) mod server_names;
 pub(crate) mod servers;
-pub(crate) mod space;
 pub(crate) mod settings;
+pub(crate) mod space;
 pub(crate) mod transfer;
 mod tunnel;
 

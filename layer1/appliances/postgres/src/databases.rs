@@ -61,11 +61,12 @@ pub(crate) async fn create(
     // An interrupted request may have left the owner.
     order(&client, &format!("DROP ROLE IF EXISTS \"{user}\"")).await?;
     let limit = match connection_limit {
-        ConnectionLimit::App(fixed) => crate::connections::limit_statements(&client, user, fixed).await?,
+        ConnectionLimit::App(fixed) => {
+            crate::connections::limit_statements(&client, user, fixed).await?
+        }
         ConnectionLimit::Platform => String::new(),
     };
-    let role =
-        format!("CREATE ROLE \"{user}\" WITH LOGIN PASSWORD {password}; {limit}");
+    let role = format!("CREATE ROLE \"{user}\" WITH LOGIN PASSWORD {password}; {limit}");
     order(&client, &role).await?;
     let made = async {
         if connection_limit == ConnectionLimit::Platform
@@ -125,7 +126,11 @@ async fn set_password(client: &Client, database: &Database) -> Result<(), ApiErr
     order(client, &format!("ALTER ROLE \"{}\" PASSWORD {password}", database.user)).await
 }
 
-pub(crate) async fn usage(client: &Client, server: &str, name: &str) -> Result<ResourceUsage, ApiError> {
+pub(crate) async fn usage(
+    client: &Client,
+    server: &str,
+    name: &str,
+) -> Result<ResourceUsage, ApiError> {
     let question = "SELECT pg_database_size(oid), \
          split_part(current_setting('server_version'), ' ', 1), \
          (SELECT count(*) FROM pg_stat_activity WHERE usesysid = datdba AND backend_type = 'client backend'), \

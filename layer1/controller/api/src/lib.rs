@@ -278,9 +278,10 @@ pub use sso::{
 };
 pub use stopped_copy::StoppedCopy;
 pub use team_server::{
-    GrowthLimit, META_DATABASE_DISK, META_DATABASE_FIXED_DISK, META_DATABASE_PROVIDER, META_DATABASE_REPLICAS,
-    META_DATABASE_SERVER, META_DATABASE_TEMPLATE, META_DATABASE_VERSION, ServerKind, ServerOptions,
-    ServerSpace, TeamServer, TeamServerChange, resource_alias, server_provider_url,
+    GrowthLimit, META_DATABASE_DISK, META_DATABASE_FIXED_DISK, META_DATABASE_PROVIDER,
+    META_DATABASE_REPLICAS, META_DATABASE_SERVER, META_DATABASE_TEMPLATE, META_DATABASE_VERSION,
+    ServerKind, ServerOptions, ServerSpace, TeamServer, TeamServerChange, resource_alias,
+    server_provider_url,
 };
 pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use trust::{NewTrustRule, TokenExchange, TrustRule};

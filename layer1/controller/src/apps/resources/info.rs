@@ -36,7 +36,9 @@ pub(crate) async fn get(
     let memory = super::servers::memory::problem(&controller, &resource).await?;
     let mut usage = usage.unwrap_or_else(|error| ResourceUsage {
         engine: description.engine,
-        problem: memory.clone().or(Some(provisioning::without_credentials(&provider, &reason(&error)))),
+        problem: memory
+            .clone()
+            .or(Some(provisioning::without_credentials(&provider, &reason(&error)))),
         ..ResourceUsage::default()
     });
     usage.problem = usage.problem.or(memory);

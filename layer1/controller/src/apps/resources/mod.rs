@@ -23,8 +23,7 @@ pub(crate) mod tunnel;
 
 use axum::extract::Path;
 use controller_api::{
-    App, EventType, Provider, Resource, ResourceReq, ResourceUsage, Role,
-    ServerOptions,
+    App, EventType, Provider, Resource, ResourceReq, ResourceUsage, Role, ServerOptions,
 };
 use kit_http::{ClientError, ErrorCode, Json, Query};
 use kit_ids::{AppId, ProviderId, ResourceId};

@@ -8,7 +8,8 @@ use super::row::{
     Cheap, ClusterAudit, Plan, Restore, Row, TeamAudit, Unaudited, delete, get, patch, post, put,
 };
 use crate::apps::resources::{
-    self, activity, copies, dumps, engines, info, kept, logins, operations, providers, redis, tunnel,
+    self, activity, copies, dumps, engines, info, kept, logins, operations, providers, redis,
+    tunnel,
 };
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
