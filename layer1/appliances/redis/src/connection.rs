@@ -11,6 +11,7 @@ use tokio::net::{TcpStream, UnixStream};
 
 /// A primary that is busy with one command for longer than this is replaced.
 const TIMEOUT: Duration = Duration::from_secs(5);
+const AUTH_RETRIES: u32 = 2;
 /// The maximum length of a response.
 const MAX_RESPONSE: u64 = 1 << 20;
 
@@ -41,11 +42,18 @@ pub struct Connection(pub(crate) BufReader<Box<dyn Socket>>);
 
 impl Connection {
     /// Connects to `host:port` and authenticates.
+    /// A replica regularly disconnects the apps' user, to which a connection belongs until it has authenticated. So a
+    /// connection that is closed meanwhile is opened again.
     pub async fn open(addr: &str, user: &str, password: &str) -> Result<Self, CommandError> {
-        let socket = with_timeout(async { Ok(TcpStream::connect(addr).await?) }).await?;
-        let mut connection = Self(BufReader::new(Box::new(socket)));
-        connection.call(&["AUTH", user, password]).await?;
-        Ok(connection)
+        let mut retries = 0..AUTH_RETRIES;
+        loop {
+            let socket = with_timeout(async { Ok(TcpStream::connect(addr).await?) }).await?;
+            let mut connection = Self(BufReader::new(Box::new(socket)));
+            match connection.call(&["AUTH", user, password]).await {
+                Err(CommandError::Io(_)) if retries.next().is_some() => {}
+                result => return result.map(|_| connection),
+            }
+        }
     }
 
     pub(crate) async fn open_unix(path: &Path) -> Result<Self, CommandError> {
@@ -165,6 +173,19 @@ impl Info {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_connection_that_is_closed_before_its_authentication_is_opened_again() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let addr = listener.local_addr().unwrap().to_string();
+        let server = async {
+            drop(listener.accept().await.unwrap());
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.write_all(b"+OK\r\n").await.unwrap();
+            Ok(socket)
+        };
+        tokio::try_join!(Connection::open(&addr, "flynn", "secret"), server).unwrap();
+    }
 
     #[test]
     fn only_online_replicas_are_listed() {
