@@ -36,6 +36,8 @@ const COMMANDS: &[(&str, &str, Effect)] = &[
     ("move", "-y", Effect::Refused),
     ("credentials rotate", "-y", Effect::Refused),
     ("settings", "--policy allkeys-lru", Effect::Refused),
+    ("settings set", "jit=off", Effect::Refused),
+    ("settings unset", "jit", Effect::Refused),
     ("backups", "", Effect::Cluster),
     ("backups list", "", Effect::Cluster),
     ("backups enable", "/backups", Effect::Cluster),

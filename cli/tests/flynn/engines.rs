@@ -99,7 +99,7 @@ async fn a_restore_reports_warnings_refusals_and_lost_results() {
     std::fs::write(directory.join("users.bson"), "documents").unwrap();
     demo.succeeds("-a demo redis restore -q -f dump").await;
     assert_eq!(database(&demo, "demo", "REDIS_URL").await.data, b"documents");
-    demo.proxy.answer(&format!("PUT {}", dump_path(&main)), &frame('p', "loading"));
+    demo.proxy.answer(&format!("PUT {}?size=9", dump_path(&main)), &frame('p', "loading"));
     demo.fails(restore, "may have changed").await;
 }
 

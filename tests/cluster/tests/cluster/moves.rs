@@ -162,6 +162,10 @@ fn postgres_is_upgraded_and_moves_despite_power_cuts() {
         let before = fingerprint(&platform)?;
         let url = platform.flynn(&["-a", APP, "env", "get", "DATABASE_URL"])?;
         POSTGRES.query(&platform, BALLAST)?;
+        // The text of an amount depends on the database's locale.
+        let database = platform.sql(APP, "SELECT quote_ident(current_database())")?;
+        platform.sql(APP, &format!("ALTER DATABASE {database} SET lc_monetary = 'de_DE.UTF-8'"))?;
+        platform.sql(APP, "CREATE TABLE prices AS SELECT 1234.56::money AS price")?;
 
         let writer = Writer::start(&platform, &POSTGRES, 0).await?;
         let (has_moved, output) = run(&platform, &[&["-a", APP, "pg", "move", "--version", "17"]])?;
@@ -170,7 +174,9 @@ fn postgres_is_upgraded_and_moves_despite_power_cuts() {
         writer.verify(&platform).await?;
         ensure!(platform.sql(APP, "SHOW server_version")?.starts_with("17."));
         ensure!(platform.flynn(&["-a", APP, "env", "get", "DATABASE_URL"])? == url);
-        platform.sql(APP, "DROP TABLE ballast")?;
+        ensure!(platform.sql(APP, "SELECT price::numeric FROM prices")? == "1234.56");
+        platform.sql(APP, &format!("ALTER DATABASE {database} RESET lc_monetary"))?;
+        platform.sql(APP, "DROP TABLE ballast, prices")?;
         awkward::ensure_equal(&fingerprint(&platform)?, &before)?;
 
         for (number, step) in (1..).zip(["Locking", "Comparing", "is now on"]) {
