@@ -36,6 +36,7 @@ const COMMANDS: &[(&str, &str, Effect)] = &[
     ("move", "-y", Effect::Refused),
     ("credentials rotate", "-y", Effect::Refused),
     ("settings", "--policy allkeys-lru", Effect::Refused),
+    ("settings list", "", Effect::Refused),
     ("settings set", "jit=off", Effect::Refused),
     ("settings unset", "jit", Effect::Refused),
     ("backups", "", Effect::Cluster),
@@ -93,6 +94,9 @@ async fn no_command_changes_the_database_of_another_app() {
         for (name, arguments, effect) in
             COMMANDS.iter().filter(|it| defined.iter().any(|name| name == it.0))
         {
+            // Redis changes its settings with options, and the other engines with subcommands.
+            let has_subcommands = defined.iter().any(|it| it.starts_with(&format!("{name} ")));
+            let arguments = if has_subcommands { "" } else { arguments };
             let words = format!("-a staging {} {name} {arguments}", engine.command);
             let changes = demo.proxy.changes().len();
             let output = demo.flynn(&words).await;
