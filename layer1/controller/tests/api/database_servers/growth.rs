@@ -113,11 +113,36 @@ async fn a_server_grows_without_a_restart_up_to_the_quota() {
     shop.until_sizes((12 * GB, 12 * GB)).await;
     assert_eq!(shop.deployments().await, 0);
 
-    // A restored cluster has the server's releases, but no current one.
+    // A restored cluster has the server's releases, but no current one. The quota does not count it then, so it must not grow.
     cluster.sql(&format!("UPDATE apps SET release_id = NULL WHERE name = '{}'", shop.name)).await;
     cluster.api().start_team_server(&shop.name).await.unwrap();
     let release = cluster.release(&shop.name).await;
     assert_eq!(release["processes"]["postgres"]["volumes"][0]["size"], 12 * GB);
+}
+
+#[tokio::test]
+async fn a_server_that_grows_while_it_is_measured_is_not_reported_as_full() {
+    let shop = Shop::start(json!({})).await;
+    let cluster = &shop.world.cluster;
+    cluster.kill_worker().await;
+    cluster.put("/teams/red/quota", &json!({"database_disk": 8 * GB}).to_string()).await.ok();
+    shop.storage.set_used(&shop.name, 3 * GB);
+    let pool = cluster.database.pool();
+    let (mut db, observer) = (pool.client().await.unwrap(), pool.client().await.unwrap());
+    let change = db.transaction().await.unwrap();
+    change.batch_execute("LOCK TABLE teams").await.unwrap();
+    let meta = json!({"flynn-database-disk": (8 * GB).to_string()});
+    let growth = format!("UPDATE apps SET meta = meta || '{meta}' WHERE name = '{}'", shop.name);
+    change.batch_execute(&growth).await.unwrap();
+    let commit = async {
+        let waiting = "SELECT 1 FROM pg_locks WHERE NOT granted AND relation = 'teams'::regclass \
+             AND database = (SELECT oid FROM pg_database WHERE datname = current_database())";
+        let is_waiting = async || !observer.query(waiting, &[]).await.unwrap().is_empty();
+        eventually("a request waits", is_waiting).await;
+        change.commit().await.unwrap();
+    };
+    let (space, ()) = tokio::join!(shop.space(), commit);
+    assert_eq!((space.max_disk, space.is_nearly_full), (8 * GB, false));
 }
 
 #[tokio::test]

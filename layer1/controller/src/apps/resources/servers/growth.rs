@@ -53,6 +53,10 @@ pub(crate) async fn raise(
     let id = store::apps::id(server)?;
     store::team_servers::lock(&change).await?;
     let server = store::apps::lock(&change, &id).await?;
+    // Without a release, its volumes do not count towards the quota.
+    if server.release.is_none() {
+        return Ok(());
+    }
     let assessment = space::assess(change.tx(), &server, measured).await?;
     let Some(disk) = decide(&assessment) else { return Ok(()) };
     let before = size::of_server(change.tx(), &server).await?;
@@ -226,8 +230,7 @@ async fn assess(
     server: &App,
     measured: &[Measured],
 ) -> Result<Assessment> {
-    let client = controller.client().await?;
-    space::assess(&client, &store::apps::find(&client, &server.name).await?, measured).await
+    space::assess(&controller.client().await?, server, measured).await
 }
 
 fn does_not_fit(server: &App, assessment: &Assessment, required: u64) -> Error {

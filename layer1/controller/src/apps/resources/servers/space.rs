@@ -101,6 +101,8 @@ async fn assess_within(
     measured: &[Measured],
     free_quota: Option<u64>,
 ) -> Result<Server> {
+    // It is read after the quota: an older size would make a server that has just grown appear to be at its limit.
+    let app = &store::apps::find_any(db, store::apps::id(app)?.as_str()).await?;
     let size = size::of_server(db, app).await?;
     let per_replica = free_quota.map(|free| free / u64::from(size.replicas.max(1)));
     let limits = [
