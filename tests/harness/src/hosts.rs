@@ -398,9 +398,9 @@ fn supervisor_of(pid: i32) -> Option<i32> {
     std::iter::successors(parent(pid), |pid| parent(*pid)).find(supervises)
 }
 
-fn enter(path: &Path, kind: libc::c_int) -> anyhow::Result<()> {
+pub(crate) fn enter(path: &Path, kind: libc::c_int) -> anyhow::Result<()> {
     let file = std::fs::File::open(path).with_context(|| path.display().to_string())?;
-    // SAFETY: the descriptor is open for the length of the call; this process is single threaded.
+    // SAFETY: the descriptor is open for the length of the call, which changes only the calling thread.
     if unsafe { libc::setns(file.as_raw_fd(), kind) } != 0 {
         let error = std::io::Error::last_os_error();
         return Err(error).with_context(|| format!("cannot enter {}", path.display()));

@@ -51,6 +51,11 @@ impl Mirrors {
         }
     }
 
+    /// The host names of both archives.
+    pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
+        [&self.main, &self.security].into_iter().filter_map(|url| url.split(['/', ':']).nth(3))
+    }
+
     /// The lines of `sources.list` for a suite with its updates.
     pub(crate) fn sources(&self, suite: &str) -> [String; 3] {
         [
@@ -73,6 +78,7 @@ mod tests {
             Types: deb\nURIs: mirror+file:///etc/apt/mirrors/debian.list\nSuites: bookworm-updates\n";
         let default = Mirrors { main: MAIN.to_owned(), security: SECURITY.to_owned() };
         assert_eq!(Mirrors::from_sources(others), default);
+        assert_eq!(Vec::from_iter(default.hosts()), ["deb.debian.org"; 2]);
 
         let own = "Types: deb\nURIs: http://m.example/debian\nSuites: bookworm bookworm-updates\n\n\
             deb http://m.example/security bookworm-security main";

@@ -4,11 +4,12 @@
 //! the kernel ends every process in the namespace, and with them every mount and network device. The caller then
 //! removes what is left (cgroups and the state directory). If the caller was killed, the next run does.
 //!
-//! `slirp4netns` connects the sandbox to other networks by NAT in user space. The machine's network namespace is never
-//! changed.
+//! `slirp4netns` connects the sandbox to other networks by NAT in user space, for [`downloads`] only. The machine's
+//! network namespace is never changed.
+
+pub mod downloads;
 
 use std::ffi::OsString;
-use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 
+use self::downloads::{Downloads, HOSTS_ENV, NAME_SERVER};
 use crate::{command, sweep};
 
 /// Set inside the sandbox: the directory for everything a test writes; removed afterwards.
@@ -33,10 +35,6 @@ const LIMIT: Duration = Duration::from_secs(75 * 60);
 const TIMED_OUT: u8 = 124;
 /// Set for the process that becomes the sandbox's init.
 const STAGE_ENV: &str = "FLYNN_SANDBOX_STAGE";
-
-/// The job networks, the test hosts' network, the benchmarks' baseline networks and two documentation ranges.
-const TEST_NETWORKS: &str = "10.57.0.0/16, 172.28.0.0/16, 198.19.0.0/16, 100.100.0.0/16, \
-    172.31.0.0/24, 198.18.0.0/23, 192.0.2.0/24, 198.51.100.0/24";
 
 /// Runs `argv` in a sandbox and returns its exit status.
 pub fn run(argv: &[OsString]) -> anyhow::Result<ExitCode> {
@@ -79,11 +77,16 @@ fn run_child(
     let mut slirp = None;
     let result = (|| {
         wait_for(&ready, &mut child, Duration::from_secs(60))?;
+        let namespace = PathBuf::from(format!("/proc/{}/ns/net", child.id()));
+        let downloads = Downloads::new(&namespace).start()?;
         slirp = start_slirp(child.id(), state)?;
         std::fs::write(&online, "")?;
         let ended = wait_at_most(&mut child, limit)?;
         if ended.is_none() {
             list_processes(state);
+        }
+        if ended.is_some_and(|status| !status.success()) {
+            report_refused(&downloads.refused());
         }
         Ok(ended)
     })();
@@ -102,6 +105,13 @@ fn run_child(
             ExitCode::from(TIMED_OUT)
         }
     })
+}
+
+#[expect(clippy::print_stderr, reason = "a possible cause of a failure")]
+fn report_refused(names: &[String]) {
+    if !names.is_empty() {
+        eprintln!("sandbox: did not resolve {}; {HOSTS_ENV} allows more names", names.join(", "));
+    }
 }
 
 /// Shows what a command that hangs may be waiting for.
@@ -209,8 +219,9 @@ fn init(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     std::fs::create_dir_all(&memory)?;
     command::run(&["mount", "-t", "tmpfs", "tmpfs", &memory.to_string_lossy()])?;
     command::run(&["ip", "link", "set", "lo", "up"])?;
-    let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    command::with_input(&["nft", "-f", "-"], containment(&resolver).as_bytes())?;
+    let resolv_conf = state.join("resolv.conf");
+    std::fs::write(&resolv_conf, format!("nameserver {NAME_SERVER}\n"))?;
+    command::run(&["mount", "--bind", &resolv_conf.to_string_lossy(), "/etc/resolv.conf"])?;
     std::fs::write(state.join("namespaces-ready"), "")?;
     wait_until_online(&state)?;
     let (program, args) = argv.split_first().context("no command")?;
@@ -219,21 +230,6 @@ fn init(argv: &[OsString]) -> anyhow::Result<ExitCode> {
     command.process_group(0);
     let child = command.spawn().with_context(|| format!("cannot start {}", program.display()))?;
     reap_until(libc::pid_t::try_from(child.id())?)
-}
-
-/// Rules that keep packets for test addresses off the machine's network: a test host without a route sends them to its
-/// gateway. The name servers in `resolv_conf` stay reachable, because those of AWS and Tailscale have such addresses.
-fn containment(resolv_conf: &str) -> String {
-    let servers = resolv_conf.lines().filter_map(|line| {
-        let ip: Ipv4Addr =
-            line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok()?;
-        Some(format!("ip daddr {ip} th dport 53 accept\n"))
-    });
-    format!(
-        "table ip sandbox {{\nchain out {{\ntype filter hook postrouting priority filter;\n{}\
-         oifname tap0 ip daddr {{ {TEST_NETWORKS} }} counter drop\n}}\n}}\n",
-        servers.collect::<String>()
-    )
 }
 
 /// Mounts /proc for the new process namespace, and a directory for named network namespaces.
@@ -335,31 +331,5 @@ mod tests {
         assert_eq!(limit(None).unwrap(), LIMIT);
         assert_eq!(limit(Some("60")).unwrap(), Duration::from_secs(60));
         assert!(limit(Some("soon")).is_err());
-    }
-
-    #[test]
-    fn only_the_name_servers_are_exempt_from_containment() {
-        let rules =
-            containment("# nameserver 10.57.0.1\nnameserver\t172.31.0.2 # VPC\nnameserver ::1\n");
-        let accepted = Vec::from_iter(rules.lines().filter(|rule| rule.ends_with("accept")));
-        assert_eq!(accepted, ["ip daddr 172.31.0.2 th dport 53 accept"]);
-    }
-
-    #[test]
-    fn the_default_and_legacy_job_networks_are_contained() {
-        let source = include_str!("../../../layer0/overlay/netplan/src/job_network.rs");
-        for name in ["const DEFAULT_NETWORKS", "const LEGACY_NETWORK"] {
-            let definition = source.split_once(name).unwrap().1.split_once(";\n").unwrap().0;
-            let blocks = Vec::from_iter(definition.split("Block::new([").skip(1));
-            assert!(!blocks.is_empty(), "cannot parse {name}");
-            for block in blocks {
-                let network =
-                    block.split_once(')').unwrap().0.replace("], ", "/").replace(", ", ".");
-                assert!(
-                    TEST_NETWORKS.split(", ").any(|it| it == network),
-                    "{network} is not blocked"
-                );
-            }
-        }
     }
 }

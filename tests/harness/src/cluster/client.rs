@@ -32,6 +32,8 @@ pub(super) fn up(files: &Files, verb: &Verb) -> anyhow::Result<ExitCode> {
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(files.log())?;
     let me = std::env::current_exe()?;
     let mut keeper = Command::new("setsid");
+    // Its apps are the user's own, and may need any server.
+    keeper.env(crate::sandbox::downloads::HOSTS_ENV, "*");
     keeper.arg(&me).arg("sandbox").arg(&me).arg("cluster").arg("--data-dir").arg(files.of());
     keeper.arg("keep").arg(serde_json::to_string(verb)?).env(sandbox::LIMIT_ENV, NO_LIMIT);
     let keeper = keeper.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();

@@ -159,6 +159,9 @@ impl Runner<'_> {
         if std::env::var_os(sandbox::LIMIT_ENV).is_none() {
             command.env(sandbox::LIMIT_ENV, TIME_LIMIT);
         }
+        let mut hosts = test.downloads.clone();
+        hosts.extend(std::env::var(sandbox::downloads::HOSTS_ENV));
+        command.env(sandbox::downloads::HOSTS_ENV, hosts.join(","));
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         sandbox::kill_with_parent(&mut command);
         sandbox::give_own_cpu_share(&mut command);

@@ -73,7 +73,14 @@ mod tests {
         let tests = tests.map(|(needs, is_scenario)| {
             let program =
                 Program { name: String::new(), executable: "".into(), directory: "".into() };
-            Test { name: String::new(), program, arguments: Vec::new(), needs, is_scenario }
+            Test {
+                name: String::new(),
+                program,
+                arguments: Vec::new(),
+                needs,
+                downloads: Vec::new(),
+                is_scenario,
+            }
         });
         assert_eq!(run(tests.into(), 3, |test| test.is_scenario), [false, false, true, true]);
     }

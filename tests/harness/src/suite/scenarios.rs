@@ -30,6 +30,8 @@ struct Entry {
     #[serde(default)]
     needs: Needs,
     program: Option<String>,
+    #[serde(default)]
+    downloads: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -43,6 +45,8 @@ pub(crate) struct Scenario {
     /// Whether only its whole name selects it.
     pub(crate) is_explicit: bool,
     pub(crate) needs: Needs,
+    /// The hosts that it downloads from, besides the package registries.
+    pub(crate) downloads: Vec<String>,
 }
 
 pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Scenario>> {
@@ -50,7 +54,7 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Scenario>> {
         toml::from_str(text).with_context(|| format!("invalid {FILE}"))?;
     let (mut scenarios, mut names) = (Vec::new(), BTreeSet::new());
     for (area, entries) in areas {
-        for (name, Entry { core, explicit, needs, program }) in entries {
+        for (name, Entry { core, explicit, needs, program, downloads }) in entries {
             ensure!(names.insert(name.clone()), "{FILE} lists {name} twice");
             let program = program.unwrap_or_else(|| CLUSTER_PROGRAM.to_owned());
             scenarios.push(Scenario {
@@ -60,6 +64,7 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Scenario>> {
                 is_core: core,
                 is_explicit: explicit,
                 needs,
+                downloads,
             });
         }
     }

@@ -70,6 +70,7 @@ pub(super) struct Test {
     pub(super) program: Program,
     pub(super) arguments: Vec<String>,
     pub(super) needs: Needs,
+    pub(super) downloads: Vec<String>,
     pub(super) is_scenario: bool,
 }
 
@@ -80,6 +81,7 @@ impl Test {
             program: program.clone(),
             arguments: ["--nocapture", "--exact", &scenario.name].map(str::to_owned).into(),
             needs: scenario.needs,
+            downloads: scenario.downloads.clone(),
             is_scenario: true,
         }
     }
@@ -92,7 +94,14 @@ impl Test {
             arguments.push("--test-threads=4".to_owned());
         }
         let (name, program) = (program.name.clone(), program.clone());
-        Self { name, program, arguments, needs: Needs::Slot, is_scenario: false }
+        Self {
+            name,
+            program,
+            arguments,
+            needs: Needs::Slot,
+            downloads: Vec::new(),
+            is_scenario: false,
+        }
     }
 }
 
