@@ -1,4 +1,4 @@
-//! Makes the job network unreachable while the tunnel between hosts is missing, as it is after a boot and during a join.
+//! Makes the job network unreachable while the tunnel or the routes between hosts are missing, as they are after a boot and during a join.
 //!
 //! Otherwise, requests to other hosts' jobs would follow the default route, unencrypted. The route has the lowest priority,
 //! so it does not apply while the tunnel exists, and more specific routes keep working.
@@ -13,6 +13,7 @@ use rtnetlink::packet_route::route::{
 };
 
 use crate::link::{LinkError, request, with_netlink};
+use crate::overlay::OverlayBackend;
 use crate::state_file::NetworkState;
 
 /// `proto 242` in `ip route`. The overlay owns 241.
@@ -55,7 +56,7 @@ fn guarded_network(state: &NetworkState) -> Option<Block> {
     // A single host gets its tunnel only when its overlay sees the second host, whose jobs may start earlier.
     let has_new_member = state.known_hosts.iter().any(|host| !overlay.hosts.contains(host));
     let awaits_second_host = overlay.hosts.len() == 1 && has_new_member;
-    (overlay.device().is_some() || awaits_second_host).then_some(overlay.network)
+    (overlay.backend != OverlayBackend::None || awaits_second_host).then_some(overlay.network)
 }
 
 fn destination(route: &RouteMessage) -> Option<Block> {

@@ -352,6 +352,22 @@ fn a_single_host_has_no_route_to_jobs_while_a_second_one_joins() {
 }
 
 #[test]
+fn with_host_gw_a_subnet_without_a_route_is_unreachable() {
+    in_a_world(async |world| {
+        let remote_job = [10, 77, 9, 2];
+        ip(&format!("route add default via {STRANGER}"));
+        let network = world.network().await;
+        network.set_overlay(overlay(OverlayBackend::Routes, PEER)).await.unwrap();
+        assert_eq!(source(remote_job), None, "before the overlay adds its routes");
+        assert_eq!(source([10, 77, 0, 2]), Some(crate::world::BRIDGE.into()), "a local job");
+
+        ip(&format!("route add 10.77.9.0/24 via {PEER}"));
+        assert_eq!(source(remote_job), Some(HOST.into()));
+        assert_eq!(source([10, 77, 10, 2]), None, "the subnet of a removed host");
+    });
+}
+
+#[test]
 fn packets_for_jobs_never_take_the_default_route() {
     in_a_world(async |world| {
         let remote_job = [10, 77, 9, 2];
