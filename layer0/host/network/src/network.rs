@@ -5,6 +5,7 @@
 
 mod databases;
 mod encryption;
+mod firewall;
 mod settings;
 mod short_names;
 
@@ -23,6 +24,7 @@ use parking_lot::MutexGuard;
 use tokio::sync::Mutex;
 
 use self::encryption::Encryption;
+use self::firewall::Verified;
 use crate::addresses::{Lease, NoAddress};
 use crate::coexistence::{self, Traffic};
 use crate::config::Config;
@@ -73,6 +75,7 @@ pub struct Network {
     loaded_names: parking_lot::Mutex<BTreeMap<PathBuf, String>>,
     /// The firewall's rules as the kernel showed them after they were loaded.
     loaded: parking_lot::Mutex<Option<String>>,
+    verified: parking_lot::Mutex<Verified>,
     /// Why the exceptions in iptables could not be added at the last attempt.
     exceptions_error: parking_lot::Mutex<Option<String>>,
     repairs: Repairs,
@@ -156,6 +159,7 @@ impl Network {
             short_names: Default::default(),
             loaded_names: Default::default(),
             loaded,
+            verified: Default::default(),
             exceptions_error,
             repairs: Repairs::default(),
             tunnel: parking_lot::Mutex::new(stored.tunnel()),
@@ -304,34 +308,6 @@ impl Network {
 
     fn number_groups(&self, state: &mut NetworkState) {
         state.addresses.number_groups(&mut self.groups.lock(), self.config.policy());
-    }
-
-    /// Restores the firewall's rules if another program changed or removed them, as a restart of
-    /// the machine's own firewall does. Only these rules protect the guarded ports, so this is to
-    /// be called every few seconds. True if rules were restored.
-    pub async fn keep_firewall(&self) -> Result<bool, NetworkError> {
-        let state = self.state.lock().await;
-        let found = self.nft.rules_of(&self.config.table).await?;
-        let wanted = self.loaded().clone();
-        if found.is_some() && found == wanted {
-            // A network manager may have removed it.
-            fallback_route::add(&state).await?;
-            return Ok(false);
-        }
-        self.load_all_rules(&state).await?;
-        Ok(wanted.is_some())
-    }
-
-    /// Lets the traffic of jobs and between hosts pass iptables, if that drops by default. Docker,
-    /// ufw and Tailscale may start at any time, so this is to be called every few seconds.
-    pub async fn keep_exceptions(&self) {
-        let traffic = self.traffic().await;
-        let applied = coexistence::apply_exceptions(&self.config, Some(&traffic)).await;
-        let error = applied.err().map(|error| error.to_string());
-        let before = std::mem::replace(&mut *self.exceptions_error.lock(), error.clone());
-        if let (None, Some(error)) = (before, error) {
-            tracing::error!(%error, "cannot add the exceptions for jobs to iptables, trying again");
-        }
     }
 
     /// What in the machine's firewalls and routes conflicts with a job network, by default the

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, netlink};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
@@ -102,6 +103,34 @@ impl Nft {
     fn not_run(&self, source: std::io::Error) -> NftError {
         NftError::Run { program: self.program.display().to_string(), source }
     }
+}
+
+/// The generation of this network namespace's ruleset, which every transaction of any program increments. `None` if
+/// the kernel does not report it.
+pub(crate) fn generation() -> Option<u32> {
+    // `NFT_MSG_GETGEN` and `NFT_MSG_NEWGEN` of `NFNL_SUBSYS_NFTABLES`.
+    const REQUEST: u16 = 0x0a10;
+    const RESPONSE: u16 = 0x0a0f;
+    const NLM_F_REQUEST: u16 = 1;
+    const NFTA_GEN_ID: u16 = 1;
+    // The size of `nlmsghdr` and `nfgenmsg`.
+    const HEADERS: u8 = 20;
+
+    let mut request = [0; HEADERS as usize];
+    request[..4].copy_from_slice(&u32::from(HEADERS).to_ne_bytes());
+    request[4..6].copy_from_slice(&REQUEST.to_ne_bytes());
+    request[6..8].copy_from_slice(&NLM_F_REQUEST.to_ne_bytes());
+    // The kernel responds before `send` returns.
+    let flags = SocketFlags::CLOEXEC | SocketFlags::NONBLOCK;
+    let protocol = Some(netlink::NETFILTER);
+    let socket = net::socket_with(AddressFamily::NETLINK, SocketType::RAW, flags, protocol).ok()?;
+    net::send(&socket, &request, SendFlags::empty()).ok()?;
+    // Only the first attribute is read: its length, type and value.
+    let mut response = [0; HEADERS as usize + 8];
+    net::recv(&socket, &mut response, RecvFlags::empty()).ok()?;
+    let is_expected =
+        response[4..6] == RESPONSE.to_ne_bytes() && response[22..24] == NFTA_GEN_ID.to_ne_bytes();
+    response.last_chunk().filter(|_| is_expected).map(|id| u32::from_be_bytes(*id))
 }
 
 fn is_alive(child: &mut Child) -> bool {

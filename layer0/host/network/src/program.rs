@@ -25,7 +25,7 @@ pub(crate) async fn run(command: &mut Command, input: &str) -> io::Result<String
     };
     let failed = |cause: &dyn std::fmt::Display| io::Error::other(format!("{program}: {cause}"));
     let output = tokio::time::timeout(TIMEOUT, work).await.map_err(|error| failed(&error))?;
-    let output = output.map_err(|error| failed(&error))?;
+    let output = output.map_err(|error| io::Error::new(error.kind(), failed(&error)))?;
     if !output.status.success() {
         return Err(failed(&String::from_utf8_lossy(&output.stderr).trim()));
     }

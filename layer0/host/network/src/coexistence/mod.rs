@@ -26,7 +26,7 @@ use crate::wireguard::Tunnel;
 const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// The traffic that other firewalls must let pass, besides that of the bridge.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Traffic {
     /// The job network, once it is known.
     pub(crate) network: Option<Block>,
@@ -67,15 +67,27 @@ impl Traffic {
     }
 }
 
-/// Adds or repairs the exceptions in iptables; without `traffic`, removes them.
-pub(crate) async fn apply_exceptions(config: &Config, traffic: Option<&Traffic>) -> io::Result<()> {
-    let listing = list_iptables().await;
+/// Adds or repairs the exceptions in iptables; without `traffic`, removes them. True if they are known to have been
+/// correct already.
+pub(crate) async fn apply_exceptions(
+    config: &Config,
+    traffic: Option<&Traffic>,
+) -> io::Result<bool> {
+    let Some(listing) = list_iptables().await else { return Ok(false) };
     let Some(script) = exceptions::changes(&listing, config.bridge.as_str(), traffic) else {
-        return Ok(());
+        return Ok(true);
     };
     run(Command::new("iptables-restore").args(["--wait", "--noflush"]), &script).await?;
     tracing::info!("updated the exceptions for jobs in iptables");
-    Ok(())
+    Ok(false)
+}
+
+/// Whether the filter table of iptables-legacy is in use. Its changes are not counted in the generation of nftables.
+pub(crate) fn has_legacy_filter() -> bool {
+    match std::fs::read_to_string("/proc/thread-self/net/ip_tables_names") {
+        Ok(tables) => tables.lines().any(|table| table == "filter"),
+        Err(error) => error.kind() != io::ErrorKind::NotFound,
+    }
 }
 
 /// The conflicts that a host with this job network and these public TCP ports would have. It
@@ -104,7 +116,7 @@ pub(crate) async fn conflicts(
     });
     let resolv_conf = RESOLV_CONFS.map(|path| std::fs::read_to_string(path).unwrap_or_default());
     let machine = Machine {
-        iptables,
+        iptables: iptables.unwrap_or_default(),
         nft: nft.unwrap_or_default(),
         routes: routes.unwrap_or_default(),
         resolv_conf: resolv_conf.join("\n"),
@@ -113,7 +125,10 @@ pub(crate) async fn conflicts(
     conflicts::find(&machine, Needs { bridge, table, traffic, public_ports })
 }
 
-/// Empty if iptables is not installed or cannot read the table, which nft then shows.
-async fn list_iptables() -> String {
-    run(Command::new("iptables").args(["--wait", "-S"]), "").await.unwrap_or_default()
+/// Empty if iptables is not installed. `None` if it fails or cannot read the table, which nft then shows.
+async fn list_iptables() -> Option<String> {
+    match run(Command::new("iptables").args(["--wait", "-S"]), "").await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Some(String::new()),
+        listing => listing.ok(),
+    }
 }

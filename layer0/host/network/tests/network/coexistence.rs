@@ -27,6 +27,7 @@ fn a_default_deny_iptables_is_opened_for_jobs_and_members_only() {
             let connect = move || reaches(Some(from), HOST, 1113, expected);
             assert_eq!(inside(&world.outside(), connect), expected, "{from}");
         };
+        network.keep_exceptions().await;
         iptables("-P FORWARD DROP");
         iptables("-A FORWARD -p tcp --dport 25 -j DROP");
         iptables("-A INPUT -j DROP");

@@ -257,6 +257,29 @@ fn removed_rules_are_restored() {
 }
 
 #[test]
+fn rules_are_listed_only_after_a_change() {
+    in_a_world(async |world| {
+        let nft = world.dir().join("nft");
+        let marker = world.dir().join("nft.listed");
+        let script = "#!/bin/sh\n[ \"$1\" = -f ] || : >\"$0.listed\"\nexec nft \"$@\"\n";
+        std::fs::write(world.dir().join("script"), script).unwrap();
+        // A file that this process has opened for writing can still be busy in a child of another test.
+        run_program("install", &format!("{0}/script {0}/nft", world.dir().display()));
+        let config = host_network::Config { nft, ..world.config() };
+        let network = host_network::Network::open(config).await.unwrap();
+        let lists = async || {
+            assert!(!network.keep_firewall().await.unwrap());
+            std::fs::remove_file(&marker).is_ok()
+        };
+        assert!(lists().await);
+        assert!(!lists().await);
+        run_program("nft", "add table inet other");
+        assert!(lists().await);
+        assert!(!lists().await);
+    });
+}
+
+#[test]
 fn closed_networks_are_closed_and_no_job_takes_all_connections() {
     in_a_world(|world| async move {
         let config = host_network::Config {
