@@ -8,6 +8,8 @@
 //! A panic ends only its own task and is logged with the task's name.
 #![forbid(unsafe_code)]
 
+mod tick;
+
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,6 +21,8 @@ use tokio::task::AbortHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::Instrument as _;
+
+pub use self::tick::{next_tick, tick};
 
 /// A node of the task tree. Cheap to clone; clones are the same node.
 #[derive(Clone, Debug)]
