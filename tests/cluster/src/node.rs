@@ -366,3 +366,19 @@ pub async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) -> anyh
         tokio::time::sleep(pause.clamp(Duration::from_millis(20), Duration::from_secs(1))).await;
     }
 }
+
+/// Repeats `attempt` until it succeeds. A timeout reports its last error.
+pub async fn retry<T>(
+    what: &str,
+    attempt: impl AsyncFn() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let mut last = Err(anyhow::anyhow!("no attempt was made"));
+    let waited = until(what, async || {
+        last = attempt().await;
+        last.is_ok()
+    });
+    match waited.await {
+        Ok(()) => last,
+        Err(timeout) => last.context(timeout),
+    }
+}

@@ -1,11 +1,13 @@
 //! A bootstrapped platform on one host, with a `flynn` command that knows it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, bail, ensure};
+use controller_api::{Job, JobState, META_APP_NAME};
 
-use crate::node::{Node, binaries, on_bare_host, on_empty_host, on_host_with_disk};
+use crate::node::{Node, binaries, on_bare_host, on_empty_host, on_host_with_disk, retry};
 
 /// The domain of every test platform.
 pub const DOMAIN: &str = "flynn.localhost";
@@ -159,6 +161,22 @@ impl Platform {
         std::fs::write(&file, serde_json::json!({ "processes": processes }).to_string())?;
         self.flynn(&["-a", name, "release", "add", "-f", &file.to_string_lossy(), uri])?;
         Ok(())
+    }
+
+    /// Waits until `flynn ps` lists exactly the app's jobs on this host, and all are up. After a boot, an app responds
+    /// before the controller and the scheduler do.
+    pub async fn until_jobs_are_recorded(&self, app: &str) -> anyhow::Result<()> {
+        let compare = async || {
+            let listed = self.flynn(&["-a", app, "ps", "--json"])?;
+            let records: Vec<Job> = serde_json::from_str(&listed)?;
+            ensure!(records.iter().all(|job| job.state == Some(JobState::Up)), "{listed}");
+            let recorded = BTreeSet::from_iter(records.into_iter().filter_map(|job| job.id));
+            let mut jobs = self.node.client.active_jobs().await?;
+            jobs.retain(|_, it| it.job.meta(META_APP_NAME) == Some(app) && !it.status.has_ended());
+            ensure!(!jobs.is_empty() && jobs.keys().eq(&recorded), "{:?}: {listed}", jobs.keys());
+            Ok(())
+        };
+        retry("the controller lists the host's jobs", compare).await
     }
 
     /// A page, fetched on the host; anything but a success is an error.

@@ -81,6 +81,7 @@ fn database_engines_keep_their_data() {
         };
         check(&platform, 2).context("after a power cut")?;
         note("the data survived a power cut");
+        platform.until_jobs_are_recorded(engines[0].app).await?;
 
         replace_servers(&platform, engines).await?;
         check(&platform, 3).context("after an update")?;

@@ -50,6 +50,7 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
         flynn(&["export", "--file", &export])?;
 
         platform.node.power_cut().await?;
+        platform.until_jobs_are_recorded(APP).await?;
         let after = read(&platform, APP).await?;
         awkward::ensure_equal(&awkward::durable(&after), &awkward::durable(&before))
             .context("after a power cut")?;

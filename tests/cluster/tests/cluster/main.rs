@@ -37,6 +37,7 @@ mod growth;
 mod haproxy;
 mod healing;
 mod heroku;
+mod host_restarts;
 mod images;
 mod install;
 mod interrupted_daemon;

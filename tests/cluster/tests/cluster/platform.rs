@@ -54,7 +54,10 @@ fn deployed_app_survives_a_power_cut() {
         platform.node.power_cut().await?;
         let back = until("the page is back", async || platform.fetch(&page).is_ok()).await;
         back.with_context(|| platform.node.log())?;
-        assert_eq!(dig(&platform.node, &gateway, "leader.discoverd.discoverd")?, external);
+        // The host starts the app without the controller, so the page does not imply DNS.
+        let leader = || dig(&platform.node, &gateway, "leader.discoverd.discoverd");
+        until("DNS is back", async || leader().is_ok_and(|address| address == external)).await?;
+        platform.until_jobs_are_recorded("hello").await?;
         until("three are up again", async || running(&platform, "hello", "web") == 3).await?;
         Ok(())
     });

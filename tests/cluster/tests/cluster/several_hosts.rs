@@ -1,6 +1,7 @@
 //! Clusters that grow from one host to three or five, and survive faults under load. Requests that do not depend on a
 //! failed part succeed, and afterwards every job runs exactly once.
 
+mod boots;
 mod crowd;
 mod databases;
 mod encryption;
@@ -102,6 +103,14 @@ fn the_cluster_survives_frozen_processes_and_clock_skew() {
 #[test]
 fn the_floating_ip_fails_over_under_load() {
     on_three_hosts("floating", async |cluster, _times| floating_ip::fails_over(cluster).await);
+}
+
+#[test]
+fn a_host_restarts_its_jobs_at_boot_unless_it_was_lost() {
+    on_cluster("booting", 1, async |mut cluster| {
+        app(&cluster).await?;
+        boots::only_jobs_that_were_not_replaced_return(&mut cluster).await
+    });
 }
 
 #[test]

@@ -104,7 +104,7 @@ async fn change_raft_role(cluster: &Cluster, what: &str, node: &Node) -> anyhow:
     told.await.with_context(|| format!("{last:?}"))
 }
 
-async fn until_joined(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
+pub(super) async fn until_joined(cluster: &Cluster, node: &Node) -> anyhow::Result<()> {
     let joined = until("a new host has its parts of the platform", async || {
         let jobs = jobs_on(node).unwrap_or_default();
         EVERYWHERE.iter().all(|part| jobs.iter().any(|job| name(job).0 == *part))
