@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use discoverd_registry::{Command, LeaderStatus};
-use kit_tasks::Tasks;
-use tokio::time::Instant;
+use kit_tasks::{Tasks, tick};
+use tokio::time::{Instant, sleep};
 
 use crate::Config;
 use crate::raft::Leadership;
@@ -17,7 +17,9 @@ pub(crate) fn start(tasks: &Tasks, config: &Config, state: Arc<State>, node: Rep
     tasks.spawn_until_stop("expiry", async move {
         let mut looked = Instant::now();
         loop {
-            tokio::time::sleep(state.next_check(longest)).await;
+            let delay = state.next_check(longest);
+            let due = if delay == longest { tick(delay) } else { sleep(delay) };
+            due.await;
             let since_check = looked.elapsed();
             looked = Instant::now();
             let leads = (node.leadership() == Leadership::Me).then(|| node.term());

@@ -157,6 +157,21 @@ impl Leases {
         Some(((*first).max(settled), TimeoutReason::LeaseMayEnd))
     }
 
+    /// Updates the first deadlines if their leases were renewed, so that
+    /// [`next_timeout`](Self::next_timeout) is the real end of a lease.
+    pub fn skip_renewed(&mut self) {
+        while let Some((armed, key)) = self.deadlines.pop_first() {
+            let ttl = self.config.ttl;
+            let Some(lease) = self.lease_mut(&key.0, &key.1) else { continue };
+            let due = armed.max(lease.seen + ttl);
+            lease.armed = Some(due);
+            self.deadlines.insert((due, key));
+            if due == armed {
+                return;
+            }
+        }
+    }
+
     /// Starts the expiry of leases that have ended.
     pub fn handle_timeout(&mut self, now: Mono) {
         if self.grace_ends_at.is_none_or(|settled| now < settled) {

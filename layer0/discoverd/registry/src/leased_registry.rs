@@ -151,6 +151,7 @@ impl LeasedRegistry {
 
     /// How long to wait until the next check, at most `longest`.
     pub fn next_check(&mut self, longest: Duration, now: Mono) -> Duration {
+        self.leases.skip_renewed();
         let due = self.leases.next_timeout().map(|(due, _)| due);
         self.planned = match due {
             // It had ended before, and heartbeats were read since.

@@ -70,6 +70,19 @@ fn registration() -> Registration {
 }
 
 #[test]
+fn renewed_leases_cause_no_extra_checks() {
+    let mut driver = Driver::new();
+    for round in 0..60 {
+        assert_eq!(driver.check_leases(1), []);
+        if round % 4 == 0 {
+            assert!(driver.heartbeat());
+        }
+        assert_eq!(driver.leased.next_check(LONGEST, driver.mono()), LONGEST, "{round}");
+        driver.now += Duration::from_millis(900);
+    }
+}
+
+#[test]
 fn instances_expire_once_the_servers_sockets_were_read() {
     let mut driver = Driver::new();
     assert_eq!(driver.run(1, 17), []);

@@ -16,8 +16,8 @@ use super::frame::{Change, Hello};
 use super::membership::MembershipError;
 use super::{Leadership, Node, RaftError};
 
-/// How often a member checks whether it still belongs to the cluster.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long after a change of leader or members a member checks whether it still belongs to the cluster.
+const SETTLE_TIME: Duration = Duration::from_millis(250);
 /// Delays between attempts to form or join a cluster.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
@@ -38,7 +38,9 @@ impl Node {
         tasks.spawn_until_stop("membership", async move {
             let mut pauses = Backoff::new(RETRY_DELAY, RETRY_DELAY_MAX, node.id);
             let mut logged = String::new();
+            let mut changes = node.raft.server_metrics();
             loop {
+                changes.mark_unchanged();
                 let kept = match node.belongs() {
                     true if node.leadership() == Leadership::Me => node.maintain_members().await,
                     true => Ok(()),
@@ -47,7 +49,11 @@ impl Node {
                 let Err(error) = kept else {
                     pauses.reset();
                     logged.clear();
-                    tokio::time::sleep(POLL_INTERVAL).await;
+                    // The loss of the leader is not reported as a change.
+                    tokio::select! {
+                        Ok(()) = changes.changed() => tokio::time::sleep(SETTLE_TIME).await,
+                        () = kit_tasks::tick(node.timing.election) => {}
+                    }
                     continue;
                 };
                 let reason = error.to_string();
