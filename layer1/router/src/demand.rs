@@ -12,14 +12,15 @@ use futures_util::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
 use router_api::{DEMAND_INTERVAL, DemandReport, JobLoad, ServiceDemand};
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::admission::{Permit, Quota};
 use crate::limits::Limits;
 use crate::service::Service;
 
-/// The number of samples from which the concurrency of one interval is averaged.
+/// The number of samples from which the concurrency of one interval is averaged. After an interval in which no sample
+/// found a request, only the last one is taken.
 const SAMPLES: u32 = 10;
 
 /// Each routed service, and whether one of its routes has `sleeps`.
@@ -138,7 +139,8 @@ impl Demand {
 struct Sampler {
     demand: Arc<Demand>,
     enqueued: watch::Receiver<()>,
-    ticks: Interval,
+    /// The end of this interval.
+    due: Instant,
     /// Limits the reports about waiting requests to one per sample.
     may_report_early: bool,
     samples: u32,
@@ -150,13 +152,10 @@ struct Sampler {
 
 impl Sampler {
     fn new(demand: Arc<Demand>) -> Self {
-        let period = DEMAND_INTERVAL / SAMPLES;
-        let mut ticks = interval_at(Instant::now() + period, period);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut sampler = Self {
             enqueued: demand.enqueued.subscribe(),
             demand,
-            ticks,
+            due: Instant::now(),
             may_report_early: true,
             samples: 0,
             sums: BTreeMap::new(),
@@ -170,7 +169,7 @@ impl Sampler {
     async fn wait_until_due(&mut self) {
         loop {
             tokio::select! {
-                _ = self.ticks.tick() => {}
+                () = sleep_until(self.next_sample()) => {}
                 _ = self.enqueued.changed(), if self.may_report_early => {
                     self.may_report_early = false;
                     return;
@@ -178,10 +177,17 @@ impl Sampler {
             }
             self.may_report_early = true;
             self.sample();
-            if self.samples == SAMPLES {
+            if Instant::now() >= self.due {
                 return self.finish_interval();
             }
         }
+    }
+
+    fn next_sample(&self) -> Instant {
+        if self.means.is_empty() && self.sums.is_empty() && self.may_report_early {
+            return self.due;
+        }
+        kit_tasks::next_tick(DEMAND_INTERVAL / SAMPLES).min(self.due)
     }
 
     fn sample(&mut self) {
@@ -195,6 +201,7 @@ impl Sampler {
     }
 
     fn finish_interval(&mut self) {
+        self.due = kit_tasks::next_tick(DEMAND_INTERVAL);
         let samples = f64::from(std::mem::take(&mut self.samples));
         let sums = std::mem::take(&mut self.sums).into_iter();
         self.means = sums.map(|(service, sum)| (service, sum as f64 / samples)).collect();
@@ -260,6 +267,25 @@ mod tests {
         let _place = demand.enqueue(&service).unwrap();
         assert!(futures_util::FutureExt::now_or_never(sampler.wait_until_due()).is_some());
         assert_eq!(sampler.report().services[0].waiting, 1);
+    }
+
+    #[tokio::test]
+    async fn samples_are_frequent_only_while_there_are_requests() {
+        let demand = Demand::new(&Limits::default());
+        let service = Arc::new(Service::new("web", 9));
+        demand.set_services(vec![(service.clone(), false)]);
+        let mut sampler = Sampler::new(demand);
+        let is_frequent = |sampler: &mut Sampler| {
+            sampler.due = Instant::now() + Duration::from_secs(3600);
+            sampler.next_sample() <= Instant::now() + DEMAND_INTERVAL / SAMPLES
+        };
+        assert!(!is_frequent(&mut sampler));
+        sampler.may_report_early = false;
+        assert!(is_frequent(&mut sampler), "the next waiting request would be reported late");
+        let _request = service.requests.acquire();
+        sampler.due = Instant::now();
+        sampler.wait_until_due().await;
+        assert!(is_frequent(&mut sampler));
     }
 
     #[tokio::test]
