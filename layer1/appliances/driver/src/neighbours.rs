@@ -36,13 +36,13 @@ struct Record {
 
 /// Asks all peers again and again, and publishes the ids of the silent ones.
 pub(crate) async fn watch_all(
-    peers: watch::Receiver<Vec<Watched>>,
+    mut peers: watch::Receiver<Vec<Watched>>,
     silent: watch::Sender<BTreeSet<String>>,
 ) {
     let mut records: BTreeMap<String, Record> = BTreeMap::new();
     loop {
         let pause = tokio::time::sleep(INTERVAL);
-        let list = peers.borrow().clone();
+        let list = peers.borrow_and_update().clone();
         let is_listed = |id: &str| list.iter().any(|peer| peer.instance.id.as_str() == id);
         records.retain(|id, _| is_listed(id));
         for Watched { instance, .. } in &list {
@@ -63,7 +63,11 @@ pub(crate) async fn watch_all(
             *before = now;
             differs
         });
-        pause.await;
+        if !list.is_empty() {
+            pause.await;
+        } else if peers.wait_for(|peers| !peers.is_empty()).await.is_err() {
+            return;
+        }
     }
 }
 

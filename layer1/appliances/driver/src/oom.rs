@@ -22,7 +22,7 @@ impl OomKills {
         tasks.spawn_until_stop("OOM kills", async move {
             let mut known = count();
             loop {
-                tokio::time::sleep(CHECK_INTERVAL).await;
+                kit_tasks::tick(CHECK_INTERVAL).await;
                 let current = count();
                 if current > known {
                     known = current;

@@ -177,7 +177,7 @@ impl<E: Engine> Work<'_, E> {
             });
             tokio::select! {
                 error = self.engine.ended() => return error,
-                () = tokio::time::sleep(if is_settled { LATER } else { SOON }) => {}
+                () = kit_tasks::tick(if is_settled { LATER } else { SOON }) => {}
             }
         }
     }

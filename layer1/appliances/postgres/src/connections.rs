@@ -74,7 +74,7 @@ pub(crate) async fn problem(
 
 pub(crate) async fn run(tasks: Tasks, socket_dir: String, port: u16, default: u32) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        kit_tasks::tick(CHECK_INTERVAL).await;
         if let Err(error) = update(&tasks, &socket_dir, port, default).await {
             tracing::debug!(%error, "cannot check the connection limits");
         }

@@ -42,7 +42,7 @@ pub(crate) async fn run(tasks: Tasks, volume: PathBuf, socket_dir: String, port:
     // The volume may have grown while the server was down.
     let mut is_due = true;
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        kit_tasks::tick(CHECK_INTERVAL).await;
         let Ok((free, size)) = disk::free_and_size(&volume) else { continue };
         let shortage = Shortage::new(free, size);
         idle = (idle + 1) % IDLE_CHECKS;

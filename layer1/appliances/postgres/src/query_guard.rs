@@ -23,7 +23,7 @@ const LONG_QUERIES: &str = "SELECT pid FROM pg_stat_activity JOIN pg_roles ON pg
 /// Watches the queries of the server that `account` runs.
 pub(crate) async fn run(tasks: Tasks, account: Account, socket_dir: String, port: u16) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        kit_tasks::tick(CHECK_INTERVAL).await;
         if let Err(error) = watch(&tasks, account, &socket_dir, port).await {
             tracing::debug!(%error, "cannot list long-running queries");
         }
@@ -38,13 +38,13 @@ async fn watch(
 ) -> Result<(), SqlError> {
     let client = sql::connect_local(tasks, socket_dir, port).await?;
     loop {
-        let rows = with_timeout(client.query(LONG_QUERIES, &[])).await?;
+        let rows = with_timeout(client.query_typed(LONG_QUERIES, &[])).await?;
         let pids: Vec<i32> =
             rows.iter().map(|row| row.get(0)).filter(|pid| has_priority(*pid)).collect();
         if !pids.is_empty() {
             lower_priority(&pids, account).await;
         }
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        kit_tasks::tick(CHECK_INTERVAL).await;
     }
 }
 

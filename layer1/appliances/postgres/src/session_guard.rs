@@ -38,7 +38,7 @@ struct Guard {
 pub(crate) async fn run(tasks: Tasks, socket_dir: String, port: u16) {
     let mut guard = Guard::default();
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        kit_tasks::tick(CHECK_INTERVAL).await;
         if let Err(error) = guard.watch(&tasks, &socket_dir, port).await {
             tracing::debug!(%error, "cannot check for new passwords");
         }
@@ -69,7 +69,7 @@ impl Guard {
                 with_timeout(client.query(TERMINATE, &[&roles, &times])).await?;
                 self.changes.retain(|_, (_, noticed)| noticed.elapsed() < LOGIN_TIMEOUT);
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            kit_tasks::tick(CHECK_INTERVAL).await;
         }
     }
 }

@@ -111,7 +111,7 @@ pub(crate) async fn ensure_platform_user(
 
 /// Whether the server is a replica.
 pub(crate) async fn is_replica(client: &Client) -> Result<bool, SqlError> {
-    let row = with_timeout(client.query_one("SELECT pg_is_in_recovery()", &[])).await?;
+    let row = with_timeout(client.query_typed_one("SELECT pg_is_in_recovery()", &[])).await?;
     Ok(row.get(0))
 }
 
@@ -136,7 +136,7 @@ pub(crate) async fn report(client: &Client) -> Result<Report, SqlError> {
            ELSE pg_current_wal_flush_lsn() END - '0/0'::pg_lsn)::bigint, \
          EXISTS (SELECT 1 FROM pg_roles WHERE rolname = 'flynn'), \
          NOT pg_is_in_recovery() AND current_setting('default_transaction_read_only') = 'off'";
-    let row = with_timeout(client.query_one(question, &[])).await?;
+    let row = with_timeout(client.query_typed_one(question, &[])).await?;
     Ok(Report {
         is_answering: true,
         position: position(row.get(0)),
@@ -151,7 +151,7 @@ pub(crate) async fn report(client: &Client) -> Result<Report, SqlError> {
 async fn replicas(client: &Client) -> Result<Vec<(String, Position)>, SqlError> {
     let question = "SELECT application_name, (flush_lsn - '0/0'::pg_lsn)::bigint \
                     FROM pg_stat_replication WHERE state = 'streaming'";
-    let rows = with_timeout(client.query(question, &[])).await?;
+    let rows = with_timeout(client.query_typed(question, &[])).await?;
     Ok(rows.iter().map(|row| (row.get(0), position(row.get(1)))).collect())
 }
 
