@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_api::{Client, Job, JobUuid};
+use controller_api::{Client, EventFilter, Job, JobUuid};
 use kit_ids::JobId;
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
@@ -52,10 +52,19 @@ pub(crate) fn start(controller: Client, settings: &Settings, pushes: Pushes, tas
     let Some(own) = settings.own_job().map(str::to_owned) else { return };
     tasks.spawn_until_stop("orphans", async move {
         let mut suspects = BTreeSet::new();
+        // The newest event before a list that had no build jobs. A new job causes another event.
+        let mut quiet_since = None;
         loop {
             tokio::time::sleep(INTERVAL).await;
+            let events = controller.events(&EventFilter::default(), Some(1)).await;
+            let event = events.unwrap_or_default().first().map(|event| event.id);
+            if event.is_some() && event == quiet_since {
+                continue;
+            }
             match controller.active_jobs().await {
                 Ok(jobs) => {
+                    let has_builds = jobs.iter().any(|job| job.process_type == BUILD_TYPE);
+                    quiet_since = event.filter(|_| !has_builds);
                     let seen = orphans(&jobs, &own, &|push| pushes.contains(push));
                     for job in jobs.iter().filter(|job| is_in(job, &seen) && is_in(job, &suspects))
                     {

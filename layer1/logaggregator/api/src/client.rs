@@ -50,6 +50,12 @@ impl Client {
         self.get("/metrics/current").await
     }
 
+    /// Only the routes that have failed requests, and the missing routers, as of the last regular poll. An aggregator
+    /// of 0.5.0 returns all of [`current`](Self::current).
+    pub async fn failing_routes(&self) -> Result<Current, Error> {
+        self.get("/metrics/current?failing_routes=true").await
+    }
+
     /// The history of an app's process types, from `span` ago until now.
     pub async fn app_history(&self, app: &AppId, span: Duration) -> Result<History, Error> {
         self.get(&format!("/metrics/history/apps/{app}?seconds={}", span.as_secs())).await

@@ -22,6 +22,12 @@ struct Span {
     seconds: u64,
 }
 
+#[derive(Debug, Deserialize)]
+struct Selection {
+    #[serde(default)]
+    failing_routes: bool,
+}
+
 pub(super) fn router(collector: Arc<Collector>) -> Router {
     Router::new()
         .route("/metrics/current", get(current))
@@ -43,12 +49,17 @@ fn require_ready(collector: &Collector) -> Result<(), ApiError> {
     if is_ready { Ok(()) } else { Err(loading()) }
 }
 
-async fn current(State(collector): Shared) -> Result<Json<Current>, ApiError> {
+async fn current(
+    State(collector): Shared,
+    Query(Selection { failing_routes }): Query<Selection>,
+) -> Result<Json<Current>, ApiError> {
     require_ready(&collector)?;
-    collector.refresh().await.map_err(|error| {
+    let max_age = if failing_routes { collector.config.interval * 2 } else { collector.max_age() };
+    collector.refresh(max_age).await.map_err(|error| {
         ApiError::service_unavailable(format!("cannot list hosts and routers: {error}"))
     })?;
-    Ok(Json(collector.state.lock().current(now())))
+    let mut state = collector.state.lock();
+    Ok(Json(if failing_routes { state.failing_routes() } else { state.current(now()) }))
 }
 
 async fn app_history(

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
+use controller_api::EventFilter;
 use discoverd_api::{DiscoverdError, DiscoverdResolver};
 use kit_http::ClientError;
 use kit_tasks::Tasks;
@@ -48,6 +49,29 @@ pub(crate) struct Collector {
     is_restored: AtomicBool,
 }
 
+/// The controller's apps. They are listed again only after an event, which each creation and deletion causes.
+#[derive(Debug, Default)]
+struct AppList {
+    /// The IDs of all apps, and [`HOSTS`].
+    owners: BTreeSet<String>,
+    /// The newest event before they were listed, if it is known.
+    event: Option<i64>,
+}
+
+impl AppList {
+    async fn update(&mut self, controller: &controller_api::Client) -> Result<(), ClientError> {
+        let events = controller.events(&EventFilter::default(), Some(1)).await;
+        let event = events.unwrap_or_default().first().map(|event| event.id);
+        if event.is_none() || event != self.event {
+            let apps = controller.apps().await?;
+            let ids = apps.iter().filter_map(|app| app.id.as_ref()).map(|id| id.as_str());
+            self.owners = ids.chain([HOSTS]).map(str::to_owned).collect();
+            self.event = event;
+        }
+        Ok(())
+    }
+}
+
 /// The time since the Unix epoch.
 fn now() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
@@ -80,25 +104,29 @@ impl Collector {
     async fn collect(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(self.config.interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut listed = AppList::default();
         loop {
             for _ in 0..SAMPLES_PER_CLEANUP {
                 ticks.tick().await;
-                match self.refresh().await {
+                match self.refresh(self.max_age()).await {
                     Ok(()) => self.state.lock().sample(now()),
                     Err(error) => tracing::debug!(%error, "cannot list hosts and routers"),
                 }
             }
-            if let Err(error) = self.drop_deleted_apps().await {
+            if let Err(error) = self.drop_deleted_apps(&mut listed).await {
                 tracing::debug!(%error, "cannot list the apps: keeping the data of deleted ones");
             }
         }
     }
 
-    /// Polls hosts and routers, unless that has just been done.
-    async fn refresh(&self) -> Result<(), DiscoverdError> {
+    fn max_age(&self) -> Duration {
+        MAX_AGE.min(self.config.interval / 2)
+    }
+
+    /// Polls hosts and routers, unless that was done within `max_age`.
+    async fn refresh(&self, max_age: Duration) -> Result<(), DiscoverdError> {
         let requested = Instant::now();
         let mut polled = self.polled.lock().await;
-        let max_age = MAX_AGE.min(self.config.interval / 2);
         if polled.is_some_and(|polled| requested.saturating_duration_since(polled) < max_age) {
             return Ok(());
         }
@@ -110,18 +138,17 @@ impl Collector {
         Ok(())
     }
 
-    async fn drop_deleted_apps(&self) -> Result<(), ClientError> {
+    async fn drop_deleted_apps(&self, listed: &mut AppList) -> Result<(), ClientError> {
         let controller = self.component(&self.config.controller_url)?;
-        let apps = controller_api::Client::from_http(controller).apps().await?;
-        let ids = apps.iter().filter_map(|app| app.id.as_ref()).map(|id| id.as_str());
-        let owners: BTreeSet<&str> = ids.chain([HOSTS]).collect();
-        let (now, exists) = (now().as_secs(), |owner: &str| owners.contains(owner));
+        listed.update(&controller_api::Client::from_http(controller)).await?;
+        let now = now().as_secs();
+        let exists = |owner: &str| listed.owners.contains(owner);
         let recent = now.saturating_sub(UNKNOWN_APP_GRACE);
         self.logs.retain(recent, exists);
         let mut state = self.state.lock();
         state.history.retain(now, exists);
         state.ledger.retain(recent, exists);
-        state.apps = Some(owners.into_iter().map(str::to_owned).collect());
+        state.apps = Some(listed.owners.clone());
         Ok(())
     }
 

@@ -215,19 +215,30 @@ impl State {
                 jobs: jobs.remove(&key(app, name)).unwrap_or_default(),
             })
         });
-        let routes = counters(&mut self.ledger.routes).map(|(app, route, counter)| RouteMetrics {
-            route: route.to_owned(),
-            app: app.parse().ok(),
-            requests: unflatten(&counter.total),
-        });
         Current {
             processes: processes.collect(),
-            routes: routes.collect(),
+            routes: self.routes().collect(),
             hosts,
             missing_hosts: self.latest.missing_hosts.clone(),
             missing_routers: self.latest.missing_routers.clone(),
             series_dropped: self.series_dropped,
         }
+    }
+
+    pub(super) fn failing_routes(&mut self) -> Current {
+        Current {
+            routes: self.routes().filter(|route| route.requests.failed() > 0).collect(),
+            missing_routers: self.latest.missing_routers.clone(),
+            ..Current::default()
+        }
+    }
+
+    fn routes(&mut self) -> impl Iterator<Item = RouteMetrics> {
+        counters(&mut self.ledger.routes).map(|(app, route, counter)| RouteMetrics {
+            route: route.to_owned(),
+            app: app.parse().ok(),
+            requests: unflatten(&counter.total),
+        })
     }
 
     pub(super) fn history(&self, owner: &str, span: u64, now: Duration) -> History {

@@ -35,6 +35,8 @@ struct World {
     blobstore_is_down: bool,
     blob_reads: usize,
     app_is_deleted: bool,
+    app_lists: usize,
+    event_reads: usize,
 }
 
 type Shared = State<Arc<Mutex<World>>>;
@@ -77,7 +79,15 @@ async fn counters(State(world): Shared) -> Result<Json<RouterCounters>, StatusCo
 }
 
 async fn apps(State(world): Shared) -> Json<Value> {
-    Json(if world.lock().app_is_deleted { json!([]) } else { json!([{"id": APP}]) })
+    let mut world = world.lock();
+    world.app_lists += 1;
+    Json(if world.app_is_deleted { json!([]) } else { json!([{"id": APP}]) })
+}
+
+async fn events(State(world): Shared) -> Json<Value> {
+    let mut world = world.lock();
+    world.event_reads += 1;
+    Json(json!([{"id": if world.app_is_deleted { 2 } else { 1 }}]))
 }
 
 struct Cluster {
@@ -97,6 +107,7 @@ impl Cluster {
             .route("/counters", get(counters))
             .route("/metrics/snapshot", get(read_blob).put(write_blob))
             .route("/apps", get(apps))
+            .route("/events", get(events))
             .with_state(world.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let server =
@@ -234,6 +245,32 @@ async fn counters_continue_across_restarts_of_jobs_routers_and_aggregators() {
     let current = cluster.current(|current| current.missing_routers.is_empty()).await;
     assert_eq!((requests(&current), current.processes[0].restarts), (36, 1));
     third.stop(TIMEOUT).await;
+}
+
+#[tokio::test]
+async fn apps_are_not_listed_again_without_an_event() {
+    let cluster = Cluster::start().await;
+    let aggregator = cluster.aggregator(Duration::from_millis(20)).await;
+    eventually(async || (cluster.world.lock().event_reads > 3).then_some(())).await;
+    assert_eq!(cluster.world.lock().app_lists, 1);
+    aggregator.stop(TIMEOUT).await;
+}
+
+#[tokio::test]
+async fn failing_routes_are_served_without_the_other_metrics() {
+    let cluster = Cluster::start().await;
+    let mut counters = router("one", 10);
+    let mut failing = RouteCounters { route: "route2".to_owned(), ..counters.routes[0].clone() };
+    failing.requests.by_class[4] = 1;
+    counters.routes.push(failing);
+    cluster.world.lock().router = Some(counters);
+    cluster.world.lock().usage.jobs = vec![job("host1-a", 1)];
+    let aggregator = cluster.aggregator(Duration::from_secs(3600)).await;
+    let found = eventually(async || cluster.client.failing_routes().await.ok()).await;
+    let all = cluster.current(|_| true).await;
+    assert_eq!(found, Current { routes: all.routes[1..].to_vec(), ..Current::default() });
+    assert_eq!(found.routes[0].route, "route2");
+    aggregator.stop(TIMEOUT).await;
 }
 
 #[tokio::test]

@@ -118,7 +118,7 @@ async fn traffic(
     apps: BTreeMap<String, String>,
 ) -> Option<(Vec<Traffic>, bool)> {
     let aggregators = logaggregator_api::Client::new(discoverd.clone());
-    let current = aggregators.current().await.ok()?;
+    let current = aggregators.failing_routes().await.ok()?;
     let failing = current.routes.into_iter().filter(|route| route.requests.failed() > 0);
     let failing: BTreeSet<_> = failing.filter_map(|route| route.app).collect();
     let mut requests = Vec::new();
