@@ -82,8 +82,11 @@ pub(crate) async fn remove(host: &Host, app: &AppId) -> io::Result<()> {
 /// Keeps the caches within their limits for as long as the daemon runs.
 pub(crate) async fn keep_evicting(host: Arc<Host>) {
     loop {
-        tokio::time::sleep(EVICTION_INTERVAL).await;
+        kit_tasks::tick(EVICTION_INTERVAL).await;
         let directory = host.config.data_dir.join(DIRECTORY);
+        if !directory.exists() {
+            continue;
+        }
         drop(tokio::task::spawn_blocking(move || evict(&directory)).await);
     }
 }

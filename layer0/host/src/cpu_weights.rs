@@ -22,7 +22,7 @@ pub(crate) async fn keep_adjusting(host: Arc<Host>) {
     let available = INTERVAL * u32::try_from(cpus).unwrap_or(1);
     let mut weights = Weights::new();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
         let (host, records) = (host.clone(), host.jobs.list().await);
         let adjusted = tokio::task::spawn_blocking(move || {
             let all = records.iter().map(|record| &record.active);

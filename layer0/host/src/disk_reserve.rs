@@ -55,7 +55,7 @@ pub(crate) async fn keep(host: Arc<Host>) {
     // Unknown at first: an earlier daemon may have held the disks.
     let mut held = None;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
         let Some((free, total)) = space(&host.config.data_dir) else { continue };
         match decide(free, total) {
             Action::Hold => {
@@ -83,14 +83,16 @@ pub(crate) fn space(dir: &Path) -> Option<(u64, u64)> {
 
 /// Keeps the logs within their limit, and at their present size while their disk is short of space.
 pub(crate) async fn limit_logs(host: Arc<Host>) {
+    let mut was_short = false;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
+        let is_short = space(host.logs.dir())
+            .is_some_and(|(free, total)| decide(free, total) != Action::Release);
+        if std::mem::replace(&mut was_short, is_short) == is_short && !host.logs.has_grown() {
+            continue;
+        }
         let logs = host.logs.clone();
-        let limit = move || {
-            let is_short = |(free, total)| decide(free, total) != Action::Release;
-            logs.limit(space(logs.dir()).is_some_and(is_short))
-        };
-        let limited = tokio::task::spawn_blocking(limit).await;
+        let limited = tokio::task::spawn_blocking(move || logs.limit(is_short)).await;
         if let Err(error) = limited.map_err(std::io::Error::other).flatten() {
             tracing::warn!(%error, "cannot remove old log files");
         }

@@ -41,7 +41,7 @@ async fn import_seed(host: &Host) -> Result<(), EncryptionError> {
 
 pub(crate) async fn keep(host: Arc<Host>) {
     loop {
-        tokio::time::sleep(CHECK_INTERVAL).await;
+        kit_tasks::tick(CHECK_INTERVAL).await;
         apply(&host).await;
     }
 }
@@ -58,7 +58,7 @@ pub(crate) async fn exchange_peers(host: Arc<Host>) {
         }
         let results = join_all(exchanges).await;
         let is_settled = !results.is_empty() && results.iter().all(Option::is_some);
-        tokio::time::sleep(if is_settled { EXCHANGE_INTERVAL } else { RETRY_INTERVAL }).await;
+        kit_tasks::tick(if is_settled { EXCHANGE_INTERVAL } else { RETRY_INTERVAL }).await;
     }
 }
 

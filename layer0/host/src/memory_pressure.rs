@@ -20,7 +20,7 @@ const VMSTAT: &str = "/proc/vmstat";
 pub(crate) async fn keep_relieving(host: Arc<Host>) {
     let (start, mut detector) = (Instant::now(), ThrashingDetector::default());
     loop {
-        tokio::time::sleep(ThrashingDetector::INTERVAL).await;
+        kit_tasks::tick(ThrashingDetector::INTERVAL).await;
         let space = crate::http::health::memory();
         let stalled = fs::read_to_string(PRESSURE).ok().and_then(|text| stall_time(&text));
         let evicted_pages =

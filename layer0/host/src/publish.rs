@@ -99,7 +99,7 @@ async fn peers(host: Arc<Host>, client: Client) {
 /// then, so routers still send requests to the addresses of ended jobs.
 async fn extend_quarantine(host: Arc<Host>, client: Client) {
     loop {
-        tokio::time::sleep(LEADER_CHECK_INTERVAL).await;
+        kit_tasks::tick(LEADER_CHECK_INTERVAL).await;
         if client.raft_leader().await.is_err() {
             host.network.extend_quarantine().await;
         }

@@ -41,7 +41,7 @@ struct Peer {
 pub(crate) async fn follow(host: Arc<Host>) {
     loop {
         refresh(&host, &needed_hosts(&host).await).await;
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Finds jobs whose scratch disk is damaged. Its image is sparse, so writes are lost if the host's disk fills up
 //! despite the reserve. The job can keep getting I/O errors after space is freed.
 //!
-//! Only jobs with `resurrect` are restarted. Others may still be serving, and their replacement needs the controller.
+//! Only jobs with `resurrect` are restarted. Others may still be serving.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const DAMAGED: &str = "this job's files outside of volumes are damaged, because 
 pub(crate) async fn watch(host: Arc<Host>) {
     let mut reported = BTreeSet::new();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
         let action = space(&host.config.data_dir).map(|(free, total)| decide(free, total));
         if action != Some(Action::Release) {
             continue;

@@ -13,7 +13,10 @@ use crate::host::Host;
 use crate::runner;
 use crate::supervisor::order;
 
-const INTERVAL: Duration = Duration::from_millis(200);
+/// The time between two checks while a job could write its way into the reserve within [`super::INTERVAL`].
+const SHORT_INTERVAL: Duration = Duration::from_millis(200);
+/// More than a job writes within [`super::INTERVAL`].
+const MAX_WRITTEN: u64 = 8 << 30;
 /// The pause is this many times as long as the last measurement, because a volume may have millions of files.
 const REST: u32 = 4;
 /// How much a volume may grow once space is short.
@@ -27,9 +30,11 @@ const RESUMED: &str = "the host's disk has free space again: this job is stopped
 pub(crate) async fn keep(host: Arc<Host>) {
     // The size of each volume when space became short. An earlier daemon may have left read-only ones.
     let mut sizes = Some(BTreeMap::new());
+    let mut pause = SHORT_INTERVAL;
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(pause).await;
         let Some((free, total)) = space(&host.config.data_dir) else { continue };
+        pause = interval(free, total);
         if decide(free, total) != Action::Release {
             let started = tokio::time::Instant::now();
             stop_growing(&host, sizes.get_or_insert_default(), free < reserve(total)).await;
@@ -38,6 +43,11 @@ pub(crate) async fn keep(host: Arc<Host>) {
             resume(&host).await;
         }
     }
+}
+
+fn interval(free: u64, total: u64) -> Duration {
+    let is_far = decide(free.saturating_sub(MAX_WRITTEN), total) == Action::Release;
+    if is_far { super::INTERVAL } else { SHORT_INTERVAL }
 }
 
 async fn stop_growing(host: &Host, sizes: &mut BTreeMap<String, u64>, is_in_reserve: bool) {
@@ -79,6 +89,18 @@ async fn resume(host: &Arc<Host>) {
             if let Err(error) = runner::stop(host, &job.id).await {
                 tracing::warn!(job = %job.id, %error, "cannot stop the job");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn checks_are_frequent_long_before_space_is_short() {
+        for (free_gib, millis) in [(500, 1000), (10, 1000), (9, 200), (0, 200)] {
+            assert_eq!(interval(free_gib << 30, 1000 << 30).as_millis(), millis, "{free_gib}");
         }
     }
 }

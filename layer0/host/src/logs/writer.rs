@@ -155,6 +155,11 @@ impl Logs {
         Ok(())
     }
 
+    /// Whether lines were written since the last call of [`limit`](Self::limit).
+    pub(crate) fn has_grown(&self) -> bool {
+        self.inner.lock().has_grown
+    }
+
     /// The number of bytes that were removed since the last call.
     pub(crate) fn take_removed(&self) -> u64 {
         self.removed.swap(0, Ordering::Relaxed)

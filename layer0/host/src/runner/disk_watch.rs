@@ -45,7 +45,7 @@ impl DiskWatch {
 
     /// The text to log when the disk has become full.
     pub(super) fn look(&mut self) -> Option<String> {
-        self.next = Instant::now() + CHECK_INTERVAL;
+        self.next = kit_tasks::next_tick(CHECK_INTERVAL);
         let free = free_hundredths(&self.mount_point, self.limit)?;
         let is_new = free < FULL_BELOW && !self.reported;
         self.reported = free < if self.reported { FREE_AGAIN_FROM } else { FULL_BELOW };

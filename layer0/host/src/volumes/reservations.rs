@@ -27,7 +27,7 @@ pub(crate) async fn keep(host: Arc<Host>) {
             );
         }
         reported = failures.into_iter().map(|(id, _)| id).collect();
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
     }
 }
 

@@ -118,7 +118,7 @@ impl Waiting {
 /// Deletes abandoned snapshots for as long as the daemon runs.
 pub(crate) async fn keep_expiring(host: Arc<Host>) {
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        kit_tasks::tick(INTERVAL).await;
         let waiting = host.volumes.snapshots.clone();
         if waiting.sets.lock().is_empty() {
             continue;
