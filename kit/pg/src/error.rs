@@ -102,6 +102,7 @@ impl From<tokio_postgres::Error> for PgError {
             // database, or a primary that became a standby.
             "08" | "53" | "57" | "28" | "3D" => unavailable(error),
             _ if *code == SqlState::READ_ONLY_SQL_TRANSACTION => unavailable(error),
+            _ if *code == SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => unavailable(error),
             _ => Self::Query(error),
         }
     }

@@ -12,7 +12,7 @@ mod settings;
 pub mod test_server;
 
 pub use error::PgError;
-pub use listen::{Listener, listen};
+pub use listen::{Listener, Notifications, listen};
 pub use migrate::{MigrateError, Migrations, migrate};
 pub use pool::{Client, DEFAULT_SIZE, Pool, Transaction, snapshot};
 pub use settings::{Settings, SettingsError};

@@ -2,6 +2,7 @@
 //! connection, callers read their table again after each notification and after each new
 //! connection.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use futures_util::stream::poll_fn;
 use futures_util::{FutureExt as _, StreamExt as _};
 use kit_backoff::Backoff;
 use kit_tasks::Tasks;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_postgres::AsyncMessage;
 
@@ -18,10 +20,18 @@ use crate::settings::Settings;
 /// After this time without a notification, the connection is checked.
 const PROBE: Duration = Duration::from_secs(20);
 
+/// The notifications of any number of channels, which share one connection. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Notifications {
+    channels: Arc<Mutex<BTreeMap<String, watch::Sender<()>>>>,
+    is_connected: watch::Sender<bool>,
+}
+
 /// Waits for changes of a table.
 #[derive(Clone, Debug)]
 pub struct Listener {
-    wakes: watch::Receiver<u64>,
+    wakes: watch::Receiver<()>,
+    is_connected: watch::Receiver<bool>,
 }
 
 impl Listener {
@@ -32,31 +42,70 @@ impl Listener {
             std::future::pending().await
         }
     }
+
+    /// Like [`woken`](Self::woken), but also returns while there is no connection, so that the caller can poll.
+    pub async fn woken_or_disconnected(&mut self) {
+        tokio::select! {
+            biased;
+            _ = self.wakes.changed() => {}
+            _ = self.is_connected.wait_for(|is_connected| !is_connected) => {}
+        }
+    }
 }
 
-/// Listens on `channel` until the task node is stopped, and reconnects after errors.
-pub fn listen(tasks: &Tasks, settings: &Settings, channel: &str) -> Listener {
-    let (wake, wakes) = watch::channel(0);
-    let settings = settings.application("listener");
-    // The channel is quoted. Flynn's channels contain no quotes.
-    let command = Arc::new(format!("LISTEN \"{}\"", channel.replace('"', "")));
-    tasks.spawn_until_stop("listen", async move {
-        let mut pause =
-            Backoff::new(Duration::from_millis(100), Duration::from_secs(5), rand::random());
-        loop {
-            let ended = listen_once(&settings, &command, &wake, &mut pause).await;
-            tracing::info!(error = %ended, "the notification connection was closed, reconnecting");
-            tokio::time::sleep(pause.next_delay()).await;
+impl Notifications {
+    /// A listener for what happens from now on.
+    pub fn subscribe(&self, channel: &str) -> Listener {
+        let wakes = self.channels.lock().entry(channel.to_owned()).or_default().subscribe();
+        Listener { wakes, is_connected: self.is_connected.subscribe() }
+    }
+
+    /// Listens on `channels` until the task node is stopped, and reconnects after errors.
+    pub fn listen(&self, tasks: &Tasks, settings: &Settings, channels: &[&str]) {
+        let settings = settings.for_listener();
+        // Flynn's channels contain no quotes.
+        let commands = channels.iter().map(|it| format!("LISTEN \"{}\"", it.replace('"', "")));
+        let command = Vec::from_iter(commands).join("; ");
+        let notifications = self.clone();
+        tasks.spawn_until_stop("listen", async move {
+            let mut pause =
+                Backoff::new(Duration::from_millis(100), Duration::from_secs(5), rand::random());
+            loop {
+                let ended = listen_once(&settings, &command, &notifications, &mut pause).await;
+                notifications.is_connected.send_replace(false);
+                tracing::info!(error = %ended, "the notification connection was closed, reconnecting");
+                tokio::time::sleep(pause.next_delay()).await;
+            }
+        });
+    }
+
+    fn connected(&self) {
+        self.is_connected.send_replace(true);
+        self.channels.lock().values().for_each(|wake| wake.send_replace(()));
+    }
+
+    fn deliver(&self, message: &AsyncMessage) {
+        if let AsyncMessage::Notification(notification) = message
+            && let Some(wake) = self.channels.lock().get(notification.channel())
+        {
+            wake.send_replace(());
         }
-    });
-    Listener { wakes }
+    }
+}
+
+/// Listens on one channel, with a connection of its own.
+pub fn listen(tasks: &Tasks, settings: &Settings, channel: &str) -> Listener {
+    let notifications = Notifications::default();
+    let listener = notifications.subscribe(channel);
+    notifications.listen(tasks, settings, &[channel]);
+    listener
 }
 
 /// Listens on one connection until it ends.
 async fn listen_once(
     settings: &Settings,
     command: &str,
-    wake: &watch::Sender<u64>,
+    notifications: &Notifications,
     pause: &mut Backoff,
 ) -> PgError {
     let (client, mut connection) = match settings.connect().await {
@@ -72,18 +121,17 @@ async fn listen_once(
                 Ok(()) => {
                     listens = true;
                     pause.reset();
-                    wake.send_modify(|count| *count += 1);
+                    notifications.connected();
                 }
                 Err(error) => return error.into(),
             },
             message = messages.next() => match message {
-                Some(Ok(AsyncMessage::Notification(_))) => wake.send_modify(|count| *count += 1),
-                Some(Ok(_)) => {}
+                Some(Ok(message)) => notifications.deliver(&message),
                 Some(Err(error)) => return error.into(),
                 None => return PgError::Unavailable(None),
             },
             () = tokio::time::sleep(PROBE) => {
-                if let Err(error) = probe(&client, &mut messages, wake).await {
+                if let Err(error) = probe(&client, &mut messages, notifications).await {
                     return error;
                 }
             }
@@ -95,7 +143,7 @@ async fn listen_once(
 async fn probe<S>(
     client: &tokio_postgres::Client,
     messages: &mut S,
-    wake: &watch::Sender<u64>,
+    notifications: &Notifications,
 ) -> Result<(), PgError>
 where
     S: futures_util::Stream<Item = Result<AsyncMessage, tokio_postgres::Error>> + Unpin,
@@ -108,7 +156,7 @@ where
                 Err(_) => Err(PgError::Timeout { what: "a connection check" }),
             },
             message = messages.next() => match message {
-                Some(Ok(_)) => wake.send_modify(|count| *count += 1),
+                Some(Ok(message)) => notifications.deliver(&message),
                 Some(Err(error)) => return Err(error.into()),
                 None => return Err(PgError::Unavailable(None)),
             },
@@ -143,6 +191,30 @@ mod tests {
         wait(&mut listener).await;
         client.batch_execute("NOTIFY changes").await.unwrap();
         wait(&mut listener).await;
+        tasks.shutdown(DEADLINE).await;
+    }
+
+    #[tokio::test]
+    async fn channels_are_separate_and_a_lost_connection_is_reported() {
+        let database = TestDatabase::create().await;
+        let tasks = Tasks::root("test");
+        let client = database.pool().client().await.unwrap();
+        client.batch_execute("CREATE DATABASE other").await.unwrap();
+        let settings = database.settings().database("other");
+        let notifications = Notifications::default();
+        let mut first = notifications.subscribe("first");
+        notifications.listen(&tasks, &settings, &["first", "second"]);
+        wait(&mut first).await;
+        let mut second = notifications.subscribe("second");
+        let sender = crate::Pool::new(&settings, 1).unwrap().client().await.unwrap();
+        sender.batch_execute("NOTIFY second").await.unwrap();
+        wait(&mut second).await;
+        assert!(first.woken_or_disconnected().now_or_never().is_none());
+        client.batch_execute("DROP DATABASE other WITH (FORCE)").await.unwrap();
+        for _ in 0..2 {
+            tokio::time::timeout(DEADLINE, first.woken_or_disconnected()).await.unwrap();
+        }
+        assert!(first.woken().now_or_never().is_none());
         tasks.shutdown(DEADLINE).await;
     }
 }

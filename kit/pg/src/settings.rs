@@ -109,6 +109,13 @@ impl Settings {
         Self { config }
     }
 
+    /// A listener sends nothing, so only keepalives tell it that its server has lost power.
+    pub(crate) fn for_listener(&self) -> Self {
+        let mut settings = self.application("listener");
+        settings.config.keepalives_idle(SILENCE / 2).keepalives_interval(SILENCE / 6);
+        settings
+    }
+
     pub(crate) fn config(&self) -> &tokio_postgres::Config {
         &self.config
     }

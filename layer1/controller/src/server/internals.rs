@@ -65,6 +65,18 @@ pub mod credentials {
     pub use crate::store::credentials::{KINDS, Kind, Lifetime};
 }
 
+pub mod database_names {
+    pub use crate::apps::resources::servers::names::Verified;
+}
+
+pub mod due {
+    pub use crate::store::due::{CONTROLLER_CHANNELS, WORKER_CHANNELS, Work, time_until};
+}
+
+pub mod fencing {
+    pub use crate::store::jobs::lock_fencing_token;
+}
+
 pub mod grants {
     pub use crate::store::grants::lock;
 }

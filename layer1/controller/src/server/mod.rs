@@ -22,8 +22,9 @@ use tokio::sync::watch;
 use crate::apps::hold::after_release;
 use crate::config::Config;
 use crate::request::body_limit;
-use crate::state::{Controller, EVENTS, StartError};
+use crate::state::{Controller, StartError};
 use crate::store;
+use crate::store::due::{CONTROLLER_CHANNELS, EVENTS};
 
 /// The service the controller registers itself in.
 const SERVICE: &str = "controller";
@@ -48,10 +49,11 @@ pub async fn start(config: Config, tasks: &Tasks) -> Result<Running, StartError>
 async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     let database = &controller.config().database;
     store::migrate(database).await;
+    controller.notifications().listen(controller.tasks(), database, CONTROLLER_CHANNELS);
     crate::state::data_keys::start(&controller).await;
-    let listener = kit_pg::listen(controller.tasks(), database, EVENTS);
+    let listener = controller.notifications().subscribe(EVENTS);
     controller.hub().start(controller.tasks(), controller.pool(), listener).await;
-    let listener = kit_pg::listen(controller.tasks(), database, store::access::ACCESS);
+    let listener = controller.notifications().subscribe(store::access::ACCESS);
     let changes = controller.shared::<crate::identity::auth::AccessChanges>();
     let follow = async move { changes.follow(listener).await };
     controller.tasks().spawn_until_stop("access", follow);

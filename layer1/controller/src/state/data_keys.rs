@@ -3,19 +3,22 @@
 use kit_pg::Pool;
 
 use super::hosts::Hosts;
+use super::pacer::Pacer;
 use super::{Controller, master_keys};
 use crate::error::Result;
+use crate::store::due::Work;
 use crate::store::encryption::keys;
 use crate::store::encryption::sweep::RELOAD_INTERVAL;
 
 /// Loads the keys now if possible, and new ones from then on.
 pub(crate) async fn start(controller: &Controller) {
     let (pool, hosts) = (controller.pool().clone(), controller.hosts().clone());
-    try_load(&pool, &hosts).await;
+    let mut pacer = Pacer::new(controller, Work::Encryption, RELOAD_INTERVAL);
+    let mut is_loaded = try_load(&pool, &hosts).await;
     controller.tasks().spawn_until_stop("data keys", async move {
         loop {
-            tokio::time::sleep(RELOAD_INTERVAL).await;
-            try_load(&pool, &hosts).await;
+            pacer.wait_after(is_loaded).await;
+            is_loaded = try_load(&pool, &hosts).await;
         }
     });
 }

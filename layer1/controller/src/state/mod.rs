@@ -5,6 +5,7 @@ pub(crate) mod data_keys;
 pub(crate) mod hosts;
 pub(crate) mod hub;
 pub(crate) mod master_keys;
+pub(crate) mod pacer;
 pub(crate) mod rounds;
 pub(crate) mod team_slots;
 
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use kit_http::{ApiError, ClientError};
-use kit_pg::{Client, PgError, Pool};
+use kit_pg::{Client, Notifications, PgError, Pool};
 use kit_tasks::Tasks;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
@@ -24,9 +25,6 @@ use crate::error::{Error, Result};
 use crate::state::hosts::{Hosts, http_client};
 use crate::state::hub::Hub;
 use crate::store::audit_draft;
-
-/// The notification channel for new events.
-pub(crate) const EVENTS: &str = "events";
 
 /// Why the controller or a worker did not start.
 #[derive(Debug, thiserror::Error)]
@@ -49,6 +47,7 @@ struct Inner {
     pool: Pool,
     hosts: Hosts,
     hub: Hub,
+    notifications: Notifications,
     host_settings_changed: Notify,
     shared: Mutex<http::Extensions>,
     http: kit_http::Client,
@@ -81,6 +80,7 @@ impl Controller {
             pool,
             hosts,
             hub,
+            notifications: Notifications::default(),
             host_settings_changed: Notify::new(),
             shared: Mutex::default(),
             http,
@@ -107,6 +107,10 @@ impl Controller {
 
     pub(crate) fn hub(&self) -> &Hub {
         &self.0.hub
+    }
+
+    pub(crate) fn notifications(&self) -> &Notifications {
+        &self.0.notifications
     }
 
     /// Notified after a change of what all hosts are sent: the drains and the egress policy.

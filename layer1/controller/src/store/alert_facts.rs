@@ -14,9 +14,14 @@ use super::encryption::columns::RELEASE_ENV;
 use super::{Db, all, first, rows};
 use crate::error::Result;
 
-/// An exit is a crash unless the scheduler stopped the job, or it exited on the SIGTERM of `flynn kill`.
-pub(super) const IS_CRASH: &str = "(host_error IS NOT NULL OR exit_status <> 143) \
-     AND NOT EXISTS (SELECT 1 FROM events WHERE unique_id = uuid::text || '|stopping')";
+/// An exit is a crash unless the scheduler stopped the job, its host restarted it as unhealthy, or it exited on the
+/// SIGTERM of `flynn kill`.
+pub(super) fn is_crash() -> String {
+    format!(
+        "coalesce(NOT starts_with(host_error, '{UNHEALTHY_PREFIX}'), exit_status <> 143) \
+         AND NOT EXISTS (SELECT 1 FROM events WHERE unique_id = uuid::text || '|stopping')"
+    )
+}
 
 /// Whether a job of the app's current release has recently exited at its memory limit.
 pub(crate) async fn was_killed_for_memory(db: &impl Db, app: &controller_api::App) -> Result<bool> {
@@ -29,6 +34,7 @@ pub(crate) async fn was_killed_for_memory(db: &impl Db, app: &controller_api::Ap
 }
 
 pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
+    let is_crash = is_crash();
     let query = format!(
         "WITH exits AS ( \
            SELECT jobs.app_id, type, jobs.number, jobs.updated_at AS at, \
@@ -39,7 +45,7 @@ pub(crate) async fn processes(db: &impl Db) -> Result<Vec<Process>> {
                AND formations.processes -> type > '0'::jsonb) AS is_wanted \
            FROM jobs JOIN releases ON releases.id = jobs.release_id \
            WHERE state IN ('down', 'crashed', 'failed') AND releases.processes ? type \
-             AND jobs.updated_at > now() - make_interval(secs => $2) AND {IS_CRASH}), \
+             AND jobs.updated_at > now() - make_interval(secs => $2) AND {is_crash}), \
          counts AS (SELECT app_id, type, max(count) AS crashes FROM ( \
            SELECT app_id, type, count(*) FROM exits \
            WHERE is_wanted AND NOT is_oom AND at > now() - make_interval(secs => $1) \

@@ -5,7 +5,7 @@ use controller_api::{AppProblem, FailureKind, OUT_OF_MEMORY, ProcessSummary, Tim
 use kit_ids::AppId;
 use kit_pg::Row;
 
-use super::alert_facts::IS_CRASH;
+use super::alert_facts::is_crash;
 use super::{Db, all, rows, uncached};
 use crate::error::Result;
 
@@ -79,13 +79,14 @@ pub(crate) async fn job_problems(
     db: &impl Db,
     apps: &[String],
 ) -> Result<Vec<(AppId, AppProblem)>> {
+    let is_crash = is_crash();
     let query = format!(
         "WITH {SELECTED}, exits AS (SELECT app_id, type, number, updated_at AS at, \
              coalesce(host_error, 'exited with status ' || exit_status) AS cause, \
              coalesce(strpos(host_error, $4) > 0, false) AS is_oom \
            FROM jobs JOIN wanted USING (app_id, release_id, type) \
            WHERE state IN ('down', 'crashed', 'failed') AND updated_at > now() - make_interval(secs => $3) \
-             AND {IS_CRASH}), \
+             AND {is_crash}), \
          found AS (SELECT app_id, 'out-of-memory' AS kind, type, cause, at FROM exits WHERE is_oom \
            UNION ALL SELECT app_id, 'crash-loop', type, (array_agg(cause ORDER BY at DESC))[1], max(at) FROM exits \
              WHERE NOT is_oom AND at > now() - make_interval(secs => $2) GROUP BY app_id, type, number \
@@ -108,6 +109,7 @@ pub(crate) async fn failed_services(
     db: &impl Db,
     apps: &[String],
 ) -> Result<Vec<(AppId, AppProblem)>> {
+    let is_crash = is_crash();
     let query = format!(
         "WITH {SELECTED} SELECT app_id::text AS app_id, 'alert' AS kind, '' AS failure, \
            '{NOT_RESTARTED}' AS subject, \
@@ -115,7 +117,7 @@ pub(crate) async fn failed_services(
          FROM selected JOIN compose_services AS service USING (app_id) LEFT JOIN wanted USING (app_id), LATERAL ( \
            SELECT host_error, exit_status FROM jobs WHERE app_id = selected.app_id AND release_id = selected.release_id \
              AND type = 'web' AND jobs.state IN ('down', 'crashed', 'failed') AND updated_at > now() - interval '1 day' \
-             AND exit_status <> 0 AND {IS_CRASH} AND NOT EXISTS (SELECT 1 FROM jobs AS later \
+             AND exit_status <> 0 AND {is_crash} AND NOT EXISTS (SELECT 1 FROM jobs AS later \
                WHERE (later.app_id, later.type, later.number) = (jobs.app_id, jobs.type, jobs.number) \
                AND later.created_at > jobs.created_at) \
            ORDER BY updated_at DESC LIMIT 1) AS last \

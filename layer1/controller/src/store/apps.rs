@@ -62,11 +62,12 @@ pub(crate) async fn with_meta(db: &impl Db, key: &str, value: &str) -> Result<Ve
 }
 
 /// The apps whose metadata has this key, the oldest first.
-pub(super) async fn having_meta(db: &impl Db, key: &str) -> Result<Vec<App>> {
+pub(super) async fn having_meta(db: &impl Db, key: &'static str) -> Result<Vec<App>> {
+    // A prepared statement with the key as a parameter could not use a partial index.
     let query = format!(
-        "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL AND meta ? $1::text ORDER BY created_at"
+        "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL AND meta ? '{key}' ORDER BY created_at"
     );
-    all(db, &query, &[&key], from_row).await
+    all(db, &query, &[], from_row).await
 }
 
 pub(crate) async fn update(change: &Change<'_>, id: &AppId, changes: &Changes) -> Result<()> {

@@ -132,9 +132,13 @@ pub(crate) async fn append(
         }
     }
     let app_id = rows::text_of(entry.app_id.as_ref());
-    let query = "SELECT head_id + 1, head_hash, clock_timestamp(), \
-         (SELECT name FROM apps WHERE id = $1::text::uuid) FROM audit_chain FOR UPDATE";
-    let head = tx.query_one(&tx.prepare_cached(query).await?, &[&app_id]).await?;
+    // The holder of the event lock waits for this row.
+    let query = format!(
+        "SELECT head_id + 1, head_hash, clock_timestamp(), \
+         (SELECT name FROM apps WHERE id = $1::text::uuid), {} FROM audit_chain FOR UPDATE",
+        super::change::LIMIT_IDLE_TIME
+    );
+    let head = tx.query_one(&tx.prepare_cached(&query).await?, &[&app_id]).await?;
     if entry.app.is_empty() {
         entry.app = head.try_get::<_, Option<String>>(3)?.unwrap_or_default();
     }

@@ -16,6 +16,12 @@ use crate::error::{Error, Result};
 /// Serializes the writers of events.
 const EVENT_LOCK: i64 = 0x6576_656e_7473;
 
+/// An SQL expression for the statement that takes a lock which all changes or the scheduler need. The server ends the
+/// session if it then waits 5 s for the next statement, so a controller that stalls or dies does not block the others.
+/// The rest of the transaction must therefore wait for nothing but the database.
+pub(super) const LIMIT_IDLE_TIME: &str =
+    "set_config('idle_in_transaction_session_timeout', '5s', true)";
+
 /// An open transaction. Dropping it without [`commit`](Self::commit) rolls it back.
 pub struct Change<'a> {
     tx: Transaction<'a>,
@@ -154,7 +160,8 @@ impl<'a> Change<'a> {
     /// Writes the events and the audit entry of the current request, and commits.
     pub async fn commit(self) -> Result<(), PgError> {
         if !self.events.is_empty() {
-            super::query_rows(&self.tx, "SELECT pg_advisory_xact_lock($1)", &[&EVENT_LOCK]).await?;
+            let lock = format!("SELECT pg_advisory_xact_lock($1), {LIMIT_IDLE_TIME}");
+            super::query_rows(&self.tx, &lock, &[&EVENT_LOCK]).await?;
         }
         let insert = "INSERT INTO events (app_id, object_type, object_id, unique_id, op, data) \
              VALUES ($1::text::uuid, $2, $3, $4, $5, $6) ON CONFLICT (unique_id) DO NOTHING";

@@ -1,14 +1,16 @@
 //! Job names such as `web.1`, and the lookup of jobs by ID, name or process type.
 //!
 //! A formation job gets the lowest number that no other job of its release and process type holds. A job gives its
-//! number up when it is stopping or a restart is replacing it, so its replacement gets the same name.
+//! number up when it is stopping or a restart is replacing it, so its replacement gets the same name. A successor, which a
+//! host starts after a crash, keeps its predecessor's name and its place in a restart.
 
 use controller_api::{Job, JobState, JobUuid};
-use kit_ids::AppId;
+use host_api::META_PREDECESSOR;
+use kit_ids::{AppId, ReleaseId};
 
 use super::change::Change;
 use super::jobs::{COLUMNS, from_row, parse_id};
-use super::{Db, all, execute, first, one, rows, scalar};
+use super::{Db, all, execute, first, one, rows, scalar, uncached};
 use crate::error::Result;
 
 /// Selects the jobs of app `$1` that have the name or process type `$2`, or the UUID `$3`.
@@ -42,14 +44,43 @@ async fn lowest_free(change: &Change<'_>, job: &Job) -> Result<i32> {
     let release = rows::text_of(job.release.as_ref()).unwrap_or_default();
     let lock = "SELECT pg_advisory_xact_lock(hashtextextended($1, 0))";
     execute(change.tx(), lock, &[&format!("job names:{release}:{}", job.process_type)]).await?;
-    let query = "WITH held AS ( \
+    let replaced = lineage(
+        "SELECT jsonb_array_elements_text(restart_step -> 'replace') FROM deployments \
+         WHERE app_id = $1::text::uuid AND finished_at IS NULL",
+    );
+    let query = format!(
+        "WITH RECURSIVE {replaced}, held AS ( \
            SELECT number FROM jobs WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid \
            AND type = $3 AND state IN ('pending', 'starting', 'up') AND number IS NOT NULL \
-           AND uuid::text NOT IN (SELECT jsonb_array_elements_text(restart_step -> 'replace') \
-             FROM deployments WHERE app_id = $1::text::uuid AND finished_at IS NULL)) \
+           AND uuid::text NOT IN (SELECT uuid FROM lineage)) \
          SELECT min(free) FROM generate_series(1, (SELECT count(*)::int + 1 FROM held)) AS free \
-         WHERE free NOT IN (SELECT number FROM held)";
-    scalar(change.tx(), query, &[&app, &release, &job.process_type]).await
+         WHERE free NOT IN (SELECT number FROM held)"
+    );
+    scalar(change.tx(), &query, &[&app, &release, &job.process_type]).await
+}
+
+/// A recursive table of the UUIDs that `first` selects, and of the jobs of release `$2` that hosts have started in
+/// their place. A job's ID ends with its UUID.
+fn lineage(first: &str) -> String {
+    format!(
+        "lineage (uuid) AS ({first} UNION SELECT jobs.uuid::text FROM lineage \
+           JOIN jobs ON right(meta ->> '{META_PREDECESSOR}', 36) = lineage.uuid \
+           WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid AND type <> '')"
+    )
+}
+
+/// These jobs of a release, and all of their successors.
+pub(crate) async fn with_successors(
+    db: &impl Db,
+    app: &AppId,
+    release: &ReleaseId,
+    jobs: &[JobUuid],
+) -> Result<Vec<JobUuid>> {
+    let query =
+        format!("WITH RECURSIVE {} SELECT uuid FROM lineage", lineage("SELECT unnest($3::text[])"));
+    let uuids = Vec::from_iter(jobs.iter().map(JobUuid::as_str));
+    let values = params! { app.as_str(), release.as_str(), uuids };
+    uncached::all(db, &query, values, |row| rows::parsed(row, "uuid")).await
 }
 
 /// One job of the app by its ID, name or process type. Without an active job, it is the one that was created last.

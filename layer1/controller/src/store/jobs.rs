@@ -4,9 +4,9 @@ use controller_api::{App, Job, JobState, JobUuid, Release};
 use kit_ids::{AppId, HostId, JobId};
 use kit_pg::{Json as Jsonb, Row};
 
-use super::change::Change;
+use super::change::{Change, LIMIT_IDLE_TIME};
 use super::encryption::columns::JOB_ARGS;
-pub(crate) use super::job_names::{last_started, resolve, running};
+pub(crate) use super::job_names::{last_started, resolve, running, with_successors};
 use super::{
     AppFilter, Db, Keys, OF_APPS, PAGE, all, apps, job_names, key_and_size, one, rows, scalar,
     single_row, uncached,
@@ -46,6 +46,43 @@ pub(crate) async fn page(db: kit_pg::Client, uuids: Vec<String>) -> Result<Vec<J
     all(&db, &query, &[&uuids], from_row).await
 }
 
+/// The active jobs with their states, for [`page_in_states`].
+pub(crate) async fn active_states(
+    db: &impl Db,
+    apps: AppFilter<'_>,
+) -> Result<Vec<((String, JobState), i64)>> {
+    let query = format!(
+        "SELECT uuid::text, octet_length(jobs::text)::bigint, state FROM jobs \
+         WHERE {IS_ACTIVE} AND {OF_APPS} ORDER BY updated_at DESC"
+    );
+    let read = |row: &Row| Ok(((row.try_get(0)?, rows::parsed(row, "state")?), row.try_get(1)?));
+    uncached::all(db, &query, &[&apps], read).await
+}
+
+/// These jobs in their earlier states, which match the formations of that time: a job's completion reduces the count.
+pub(crate) async fn page_in_states(
+    db: kit_pg::Client,
+    keys: Vec<(String, JobState)>,
+) -> Result<Vec<Job>> {
+    let mut jobs = page(db, keys.iter().map(|(uuid, _)| uuid.clone()).collect()).await?;
+    let states = std::collections::BTreeMap::from_iter(keys);
+    for job in &mut jobs {
+        job.state = job.uuid.as_ref().and_then(|uuid| states.get(uuid.as_str())).copied();
+    }
+    Ok(jobs)
+}
+
+/// Locks the jobs' apps without waiting, so that a batch cannot deadlock with their other changes. Returns whether it
+/// got all locks.
+pub(crate) async fn try_lock_apps(change: &Change<'_>, jobs: &[Job]) -> Result<bool> {
+    let apps = jobs.iter().filter_map(|job| job.app.as_ref()).map(AppId::as_str);
+    let apps = Vec::from_iter(std::collections::BTreeSet::from_iter(apps));
+    let mode = if jobs.iter().any(|job| job.completed) { "UPDATE" } else { "KEY SHARE" };
+    let query =
+        format!("SELECT 1 FROM apps WHERE id = ANY($1::text[]::uuid[]) FOR {mode} SKIP LOCKED");
+    Ok(uncached::query_rows(change.tx(), &query, &[&apps]).await?.len() == apps.len())
+}
+
 /// A job by its UUID, or by its id on a host.
 pub(crate) async fn find(db: &impl Db, id: &str) -> Result<Job> {
     let uuid = parse_id(id).ok_or(Error::NotFound)?;
@@ -61,13 +98,16 @@ pub(crate) fn parse_id(id: &str) -> Option<JobUuid> {
 /// App, release, type and meta of the first record are kept. Returns the body with its name and both times.
 ///
 /// A new scheduler leader reports exits again. That keeps `updated_at`, which dates crashes and the last use of volumes.
+/// The times differ within a batch, because they also order jobs and pair the volumes of one job.
 pub(crate) async fn upsert(change: &Change<'_>, job: Job, uuid: &JobUuid) -> Result<Job> {
     let query = "INSERT INTO jobs (uuid, cluster_id, host_id, app_id, release_id, type, state, args, volumes, \
-           meta, exit_status, host_error, run_at, restarts) \
-         VALUES ($1::text::uuid, $2, $3, $4::text::uuid, $5::text::uuid, $6, $7, $8, $9, $10, $11, $12, $13, $14) \
+           meta, exit_status, host_error, run_at, restarts, created_at, updated_at) \
+         VALUES ($1::text::uuid, $2, $3, $4::text::uuid, $5::text::uuid, $6, $7, $8, $9, $10, $11, $12, $13, $14, \
+           statement_timestamp(), statement_timestamp()) \
          ON CONFLICT (uuid) DO UPDATE SET cluster_id = $2, host_id = $3, state = $7, args = $8, volumes = $9, \
            exit_status = $11, host_error = $12, run_at = $13, restarts = $14, \
-           updated_at = CASE WHEN jobs.state = 'down' AND excluded.state = 'down' THEN jobs.updated_at ELSE now() END \
+           updated_at = CASE WHEN jobs.state = 'down' AND excluded.state = 'down' THEN jobs.updated_at \
+             ELSE excluded.updated_at END \
          RETURNING number, created_at, updated_at";
     let required = |field: &str| Error::field(field, "must be an id");
     let app = rows::text_of(job.app.as_ref()).ok_or_else(|| required("app"))?;
@@ -227,6 +267,7 @@ pub(crate) async fn next_fencing_token(db: &impl Db) -> Result<i64> {
     scalar(db, "UPDATE scheduler_turn SET turn = turn + 1 RETURNING turn", &[]).await
 }
 
-pub(crate) async fn lock_fencing_token(change: &Change<'_>) -> Result<i64> {
-    scalar(change.tx(), "SELECT turn FROM scheduler_turn FOR SHARE", &[]).await
+pub async fn lock_fencing_token(change: &Change<'_>) -> Result<i64> {
+    let query = format!("SELECT turn, {LIMIT_IDLE_TIME} FROM scheduler_turn FOR SHARE");
+    scalar(change.tx(), &query, &[]).await
 }

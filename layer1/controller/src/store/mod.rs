@@ -20,6 +20,7 @@ pub(crate) mod alert_channels;
 pub(crate) mod alert_facts;
 pub(crate) mod alerts;
 pub(crate) mod any_operations;
+pub(crate) mod app_changes;
 pub(crate) mod app_info;
 pub(crate) mod app_status;
 pub(crate) mod apps;
@@ -47,6 +48,7 @@ pub(crate) mod desired;
 pub(crate) mod dns_provider;
 pub(crate) mod domain_migrations;
 pub(crate) mod drains;
+pub(crate) mod due;
 pub(crate) mod egress;
 pub(crate) mod encryption;
 pub(crate) mod events;
@@ -188,6 +190,8 @@ pub const MIGRATIONS: Migrations = &[
     ("V68__backup_setups", include_str!("../../migrations/V68__backup_setups.sql")),
     ("V69__audit_teams", include_str!("../../migrations/V69__audit_teams.sql")),
     ("V70__former_teams", include_str!("../../migrations/V70__former_teams.sql")),
+    ("V71__notifications", include_str!("../../migrations/V71__notifications.sql")),
+    ("V72__app_changes", include_str!("../../migrations/V72__app_changes.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

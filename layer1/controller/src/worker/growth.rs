@@ -10,13 +10,14 @@ use autoscaler::disk::{History, Server as Assessment};
 use controller_api::App;
 use kit_clock::{Clock as _, SystemClock};
 use tokio::sync::{Notify, oneshot};
-use tokio::time::sleep;
 
 use super::Worker;
 use crate::apps::resources::servers::space::{self, Measured};
 use crate::apps::resources::servers::{self, growth, size};
 use crate::error::Result;
 use crate::state::Controller;
+use crate::state::pacer::Pacer;
+use crate::store::due::Work;
 
 /// A server that cannot grow is checked in one of this many rounds.
 const ROUNDS_WHEN_STUCK: u32 = 5;
@@ -64,12 +65,13 @@ struct Grower {
 
 pub(super) async fn keep_growing(worker: Worker, alerts: Arc<Notify>) {
     let interval = worker.0.config.growth_interval;
+    let mut pacer = Pacer::new(&worker.0.controller, Work::DatabaseServers, interval);
     let mut grower =
         Grower { worker, clock: SystemClock::start(), servers: BTreeMap::new(), alerts };
     loop {
         let result = Box::pin(grower.round()).await;
         crate::state::rounds::record(&grower.worker.0.rounds, "grow database servers", &result);
-        sleep(interval).await;
+        pacer.wait_after(result.is_ok()).await;
     }
 }
 

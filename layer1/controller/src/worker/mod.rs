@@ -47,8 +47,10 @@ use crate::error::{Error, Result};
 use crate::integrations::schedules::runner::Runner;
 use crate::observability::alerts::Alerter;
 use crate::state::hosts::{Hosts, http_client};
+use crate::state::pacer::Pacer;
 use crate::state::team_slots::TeamSlots;
-use crate::state::{Backends, Controller, EVENTS, StartError};
+use crate::state::{Backends, Controller, StartError};
+use crate::store::due::{EVENTS, WORKER_CHANNELS, Work};
 use crate::store::queue::{self, Claim, Task};
 use crate::store::{self};
 
@@ -59,7 +61,7 @@ const MAX_CONCURRENT: usize = 16;
 const MAX_PER_TEAM: usize = 10;
 /// Database connections: one per task and some for claims.
 const CONNECTIONS: usize = MAX_CONCURRENT + 4;
-/// How often the queue is read when no notification comes.
+/// How often the queue is read while it has a due task and no notification comes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Starts a worker below `tasks`. Its status page is available when this returns; it waits for the database in the
@@ -145,13 +147,15 @@ impl Worker {
         }
         ready.send_replace(true);
         tracing::info!("ready");
+        let controller = &self.0.controller;
+        controller.notifications().listen(&tasks, &self.0.config.database, WORKER_CHANNELS);
         // Without the keys, tasks would only use up their attempts.
         tokio::select! {
             () = tasks.stopping() => return,
-            () = crate::state::data_keys::wait(&self.0.controller) => {}
+            () = crate::state::data_keys::wait(controller) => {}
         }
         tasks.spawn_until_stop("encrypt rows", encryption::keep_sweeping(self.clone()));
-        let mut notifications = kit_pg::listen(&tasks, &self.0.config.database, EVENTS);
+        let mut notifications = controller.notifications().subscribe(EVENTS);
         tasks.spawn_until_stop("images", garbage::keep_collecting_images(self.clone()));
         tasks.spawn_until_stop("master keys", master_keys::keep_distributing(self.clone()));
         let (worker, listener) = (self.clone(), notifications.clone());
@@ -159,6 +163,7 @@ impl Worker {
         tasks
             .spawn_until_stop("hold", crate::apps::hold::after_release(self.0.pool.clone(), start));
         let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
+        let mut pacer = Pacer::new(controller, Work::Tasks, POLL_INTERVAL);
         while !tasks.is_stopping() {
             let vacancy = tokio::select! {
                 () = tasks.stopping() => return,
@@ -166,6 +171,7 @@ impl Worker {
             };
             let claimed = self.claim(&vacancy.busy_teams).await;
             crate::state::rounds::record(&self.0.rounds, "read its queue", &claimed);
+            let is_read = claimed.is_ok();
             match claimed {
                 Ok(Some(claim)) => {
                     let slot = vacancy.fill(&claim.team);
@@ -183,7 +189,7 @@ impl Worker {
                 () = tasks.stopping() => {}
                 () = notifications.woken() => {}
                 () = slots.freed() => {}
-                () = tokio::time::sleep(POLL_INTERVAL) => {}
+                () = pacer.wait_after(is_read) => {}
             }
         }
     }
@@ -202,7 +208,7 @@ impl Worker {
         };
         let urgent = alerter.urgent.clone();
         alerter.start(tasks);
-        Runner::start(pool.clone(), config.discoverd.clone(), rounds.clone(), tasks);
+        Runner::start(&self.0.controller, pool.clone(), config.discoverd.clone(), rounds.clone());
         if let Some(discoverd) = config.discoverd.clone() {
             tasks.spawn_until_stop("growth", Box::pin(growth::keep_growing(self.clone(), urgent)));
             // Long tasks can occupy the worker's own connections, and must not delay a wake.

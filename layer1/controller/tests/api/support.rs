@@ -8,6 +8,12 @@ use http::header::{ACCEPT, HeaderName};
 use kit_http::Request;
 use kit_pg::test_server::TestDatabase;
 
+/// Waits until a query returns true.
+pub(crate) async fn until_true(server: &Server, query: &str) {
+    let client = server.database.pool().client().await.unwrap();
+    fixture::eventually(query, async || client.query_one(query, &[]).await.unwrap().get(0)).await;
+}
+
 /// A GET with this `Accept`.
 pub(crate) fn accepting(path: &str, accept: &str) -> Request {
     Request::get(path).header(ACCEPT, accept).expect("a header")

@@ -27,11 +27,16 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs in every controller.
 pub(crate) async fn keep_tidy(controller: Controller) {
+    let mut verified = names::Verified::default();
     for round in 0_u64.. {
-        report("repair the host names of databases", names::repair(&controller, None).await);
         let is_sweep = round % ROUNDS_PER_SWEEP == 0;
         if is_sweep {
+            verified = names::Verified::default();
             report("delete the host names of databases", names::delete_unused(&controller).await);
+        }
+        if let Some(discoverd) = controller.hosts().discoverd() {
+            let repaired = verified.repair(controller.pool(), discoverd).await;
+            report("repair the host names of databases", repaired);
         }
         report("delete a database server", Box::pin(delete_unused(&controller, is_sweep)).await);
         tokio::time::sleep(INTERVAL).await;

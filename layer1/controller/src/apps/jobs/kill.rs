@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use axum::extract::Path;
-use controller_api::Job;
+use controller_api::{Job, JobState};
 use kit_http::ApiError;
+use kit_pg::GenericClient;
 
 use crate::apps::host_call::from_host;
 use crate::apps::protection;
@@ -35,6 +36,7 @@ pub(crate) async fn delete(
         store::jobs::running(&client, &store::apps::id(&app)?, &reference).await?
     } else {
         protection::scaling::check_kill(&client, &job).await?;
+        refuse_restarted(&client, &job).await?;
         vec![job]
     };
     drop(client);
@@ -43,6 +45,21 @@ pub(crate) async fn delete(
     }
     let stops = jobs.into_iter().map(|job| stop(&controller, job));
     futures_util::future::join_all(stops).await.into_iter().collect()
+}
+
+/// A host would stop the successor of an exited job, which the caller has not named.
+async fn refuse_restarted(db: &impl GenericClient, job: &Job) -> Result<()> {
+    let (Some(app), Some(release), Some(uuid)) = (&job.app, &job.release, &job.uuid) else {
+        return Ok(());
+    };
+    if job.state.is_some_and(JobState::is_active) {
+        return Ok(());
+    }
+    if store::jobs::with_successors(db, app, release, std::slice::from_ref(uuid)).await?.len() > 1 {
+        let text = "cannot stop the job: it has already exited and was restarted. See `flynn ps`";
+        return Err(ApiError::conflict(text).into());
+    }
+    Ok(())
 }
 
 async fn stop(controller: &Controller, job: Job) -> Result<()> {

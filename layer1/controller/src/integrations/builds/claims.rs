@@ -21,13 +21,15 @@ use crate::integrations::forges;
 use crate::request::JsonBody;
 use crate::request::check::single_line;
 use crate::state::Controller;
+use crate::state::pacer::Pacer;
 use crate::store;
 use crate::store::builds::{Selection, Setup, Unfinished};
 use crate::store::change::Change;
+use crate::store::due::Work;
 
 /// How long a claim lasts without a report.
 pub(super) const LEASE: Duration = Duration::from_secs(60);
-/// How long a request waits for a build, and how often it checks the queue.
+/// How long a request waits for a build, and how often it checks a queue that is not empty.
 const WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Together with `WAIT`, it is shorter than the client's timeout.
@@ -48,6 +50,7 @@ pub(crate) async fn create(
     Query(selection): Query<Selection>,
 ) -> Result<Json<Option<BuildClaim>>> {
     let deadline = Instant::now() + WAIT;
+    let mut pacer = Pacer::new(&controller, Work::QueuedBuilds, POLL_INTERVAL);
     while Instant::now() < deadline && !controller.tasks().is_stopping() {
         let mut client = controller.client().await?;
         if store::builds::has_startable(&client, selection).await? {
@@ -70,7 +73,10 @@ pub(crate) async fn create(
         if selection.reserved {
             break;
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::select! {
+            () = controller.tasks().stopping() => {}
+            _ = tokio::time::timeout_at(deadline, pacer.wait()) => {}
+        }
     }
     Ok(Json(None))
 }

@@ -8,9 +8,11 @@ use controller_api::{BuildState, DeploymentStatus};
 use super::output;
 use crate::error::{Result, optional};
 use crate::state::Controller;
+use crate::state::pacer::Pacer;
 use crate::store;
 use crate::store::builds::Unfinished;
 use crate::store::change::Change;
+use crate::store::due::Work;
 
 /// How long a build may wait in the queue, and how long it may run.
 pub(super) const TIME_LIMIT: Duration = Duration::from_secs(2 * 3600);
@@ -20,8 +22,9 @@ const RETRYING: &str =
     "-----> The build was interrupted by a restart or outage of the platform: starting again\n";
 
 pub(crate) async fn keep_settling(controller: Controller) {
+    let mut pacer = Pacer::new(&controller, Work::UnfinishedBuilds, INTERVAL);
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        pacer.wait().await;
         if let Err(error) = settle_overdue(&controller).await {
             tracing::debug!(?error, "cannot check for abandoned builds");
         }

@@ -5,17 +5,19 @@
 use std::time::Duration;
 
 use controller_api::App;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::{changes, statuses};
 use crate::error::{Result, optional};
 use crate::integrations::builds::Order;
 use crate::integrations::previews;
 use crate::state::Controller;
+use crate::state::pacer::Pacer;
 use crate::state::team_slots::TeamSlots;
 use crate::store;
 use crate::store::change::Change;
 use crate::store::delegation::Principal;
+use crate::store::due::Work;
 use crate::store::forges::Link;
 
 const MAX_CONCURRENT: usize = 12;
@@ -35,6 +37,7 @@ const API_LAG: Duration = Duration::from_secs(10);
 
 pub(crate) async fn keep_syncing(controller: Controller) {
     let slots = TeamSlots::new(MAX_CONCURRENT, MAX_PER_TEAM);
+    let mut pacer = Pacer::new(&controller, Work::Forges, POLL);
     loop {
         let vacancy = slots.vacancy().await;
         let claim = async {
@@ -55,7 +58,7 @@ pub(crate) async fn keep_syncing(controller: Controller) {
         }
         tokio::select! {
             () = slots.freed(), if !vacancy.busy_teams.is_empty() => {}
-            () = sleep(POLL) => {}
+            () = pacer.wait() => {}
         }
     }
 }

@@ -16,7 +16,9 @@ use crate::apps::egress;
 use crate::error::Result;
 use crate::identity::auth::Visible;
 use crate::state::Controller;
+use crate::state::pacer::Pacer;
 use crate::store;
+use crate::store::due::Work;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a push waits for a slow source.
@@ -49,8 +51,9 @@ struct Pusher {
 /// Runs until it is dropped.
 pub(crate) async fn keep_pushing(controller: Controller) {
     let mut pusher = Pusher::default();
+    let mut pacer = Pacer::new(&controller, Work::MetricsPush, POLL_INTERVAL);
     loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        pacer.wait().await;
         if let Err(error) = pusher.push_if_due(&controller).await {
             tracing::debug!(?error, "cannot update the state of the metrics push, retrying");
         }

@@ -16,7 +16,7 @@ use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::{Db, execute, exists, scalar};
 
-/// How often every process checks for new data keys.
+/// The time within which every process loads a new data key.
 pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// The age at which a data key comes into use.
 const LOAD_TIME: Duration = RELOAD_INTERVAL.saturating_mul(3);

@@ -55,7 +55,7 @@ impl DeploymentView {
                 finish::fail(self, claim, client, &responses::explain(&why, &seen)).await
             }
             StepStatus::Succeeded => {
-                let stop = [batch.step.replace, batch.step.stop].concat();
+                let stop = self.old_jobs(client, &batch).await?;
                 let step = RestartStep { stop, ..RestartStep::default() };
                 self.store_batch(claim, client, &Batch { step, ..Batch::default() }).await
             }
@@ -79,7 +79,8 @@ impl DeploymentView {
         let event = store::events::newest_id(client).await?;
         let release = self.new.id.as_ref().ok_or(Error::NotFound)?;
         let jobs = store::restarts::active_jobs(client, &self.app, release).await?;
-        let old: Vec<&Job> = jobs.iter().filter(|job| is_among(job, &last.step.stop)).collect();
+        let stopped = self.old_jobs(client, &last).await?;
+        let old: Vec<&Job> = jobs.iter().filter(|job| is_among(job, &stopped)).collect();
         let waited = memory.ages.of(format!("stop of {:?}", last.step.stop.first()));
         if old.iter().any(|job| job.state != Some(JobState::Stopping)) {
             if waited < self.timeout().max(stop_wait(&self.new)) {
@@ -89,7 +90,8 @@ impl DeploymentView {
             return finish::fail(self, claim, client, &why).await;
         }
         let Some(next) = self.next_batch(strategy, restart, &jobs) else {
-            let stopping = jobs.iter().filter(|job| is_among(job, &restart.jobs));
+            let stopping =
+                jobs.iter().filter(|job| is_among(job, &restart.jobs) || is_among(job, &stopped));
             let stopping: Vec<_> =
                 stopping.filter_map(|job| Some(job.uuid.as_ref()?.to_string())).collect();
             if !traffic::have_left_services(worker, &self.new, &stopping, &mut memory.ages).await {
@@ -101,6 +103,13 @@ impl DeploymentView {
             return Ok(StepOutcome::Waiting);
         }
         self.store_batch(claim, client, &Batch { event, ..next }).await
+    }
+
+    /// The batch's jobs, and those that hosts have started in their place after a crash.
+    async fn old_jobs(&self, client: &Client, batch: &Batch) -> Result<Vec<JobUuid>> {
+        let release = self.new.id.as_ref().ok_or(Error::NotFound)?;
+        let jobs = [batch.step.replace.as_slice(), &batch.step.stop].concat();
+        store::jobs::with_successors(client, &self.app, release, &jobs).await
     }
 
     fn next_batch(&self, strategy: Strategy, restart: &Restart, jobs: &[Job]) -> Option<Batch> {
@@ -133,14 +142,17 @@ impl DeploymentView {
         batch: &Batch,
     ) -> Result<(StepRequirements, StepObservation)> {
         let (mut old, mut kept, mut jobs) = (Vec::new(), Vec::new(), Vec::new());
-        for job in store::jobs::history(client, &self.app, &self.new, batch.event).await? {
+        let history = store::jobs::history(client, &self.app, &self.new, batch.event).await?;
+        // Read after the history, so that no successor in it is taken for a replacement.
+        let replaced = self.old_jobs(client, batch).await?;
+        for job in history {
             let is_in = |uuids: &[JobUuid]| uuids.iter().any(|uuid| uuid.as_str() == job.uuid);
             if is_in(&batch.step.replace) || is_in(&batch.step.stop) {
                 old.push(job.process_type);
             } else if is_in(&batch.kept) {
                 let counts = job.state.is_active() && job.state != JobState::Stopping;
                 kept.extend(counts.then_some(job.process_type));
-            } else if batch.waiting_for.contains(&job.process_type) {
+            } else if batch.waiting_for.contains(&job.process_type) && !is_in(&replaced) {
                 jobs.push(observation::observe(client, job, &self.new, &mut memory.ages).await?);
             }
         }

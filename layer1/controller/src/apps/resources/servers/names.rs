@@ -1,14 +1,16 @@
 //! Points the host name of each resource on a team's server to that server.
 //!
 //! The name is a discoverd service without instances, whose metadata names the server's service. The resources are the
-//! source of truth: a name that is missing or outdated is repaired within seconds.
+//! source of truth: a name that was not published, or that discoverd lost with all others, is repaired within seconds.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use controller_api::{Resource, resource_alias};
 use discoverd_api::{Client as Discoverd, DiscoverdError, ServiceConfig, ServiceMeta};
 use kit_http::{ApiError, ErrorCode};
-use kit_pg::GenericClient;
+use kit_pg::{GenericClient, Pool};
+use rand::seq::SliceRandom as _;
 use serde::{Deserialize, Serialize};
 
 use super::has_own_providers;
@@ -19,6 +21,8 @@ use crate::store::team_servers::Placed;
 
 /// For how long after a resource's removal the deletion of its name is repeated.
 const REMOVAL_PERIOD: Duration = Duration::from_secs(24 * 3600);
+/// How many of the names that were correct are checked again in one round.
+const SAMPLE: usize = 10;
 
 #[derive(PartialEq, Eq, Serialize, Deserialize)]
 struct Alias {
@@ -55,38 +59,78 @@ pub(crate) async fn repair(controller: &impl Backends, resource: Option<&str>) -
             None => discoverd.meta(&name).await,
         };
         result = result.and(match current {
-            Ok(current) => point(controller, discoverd, placed, &name, current).await,
+            Ok(current) => {
+                point(controller.pool(), discoverd, placed, &name, current).await.map(drop)
+            }
             Err(error) => Err(unavailable(&error)),
         });
     }
     result
 }
 
+/// The names that were correct at their last check: the server of each resource, by its ID.
+#[derive(Debug, Default)]
+pub struct Verified(BTreeMap<String, String>);
+
+impl Verified {
+    /// Repairs the names of new and moved resources, and a sample of the others. If one of those was wrong, discoverd
+    /// may have lost more, so all are checked.
+    pub async fn repair(&mut self, pool: &Pool, discoverd: &Discoverd) -> Result<()> {
+        let mut all = store::team_servers::placed(&pool.client().await?, None).await?;
+        all.retain(|it| has_own_providers(&it.provider));
+        all.shuffle(&mut rand::rng());
+        let mut before = std::mem::take(&mut self.0);
+        let mut sampled = 0;
+        let mut result = Ok(());
+        for placed in all {
+            let was_correct = before.get(&placed.id) == Some(&placed.server);
+            sampled += usize::from(was_correct);
+            if !was_correct || sampled <= SAMPLE {
+                let name = resource_alias(&placed.provider, &placed.external_id);
+                let is_correct = match discoverd.meta(&name).await {
+                    Ok(current) => point(pool, discoverd, &placed, &name, current).await,
+                    Err(error) => Err(unavailable(&error)),
+                };
+                if !matches!(is_correct, Ok(true)) {
+                    if was_correct {
+                        before.clear();
+                    }
+                    result = result.and(is_correct.map(drop));
+                    continue;
+                }
+            }
+            self.0.insert(placed.id, placed.server);
+        }
+        result
+    }
+}
+
+/// Returns whether the name was correct.
 async fn point(
-    controller: &impl Backends,
+    pool: &Pool,
     discoverd: &Discoverd,
     placed: &Placed,
     name: &str,
     current: Option<ServiceMeta>,
-) -> Result<()> {
+) -> Result<bool> {
     let target = current.as_ref().and_then(|meta| meta.parse::<Alias>().ok());
     if target.is_some_and(|alias| alias.service == placed.server) {
-        return Ok(());
+        return Ok(true);
     }
     // The resource may have moved since it was read. A later move changes the index, so that the write below fails.
-    let again = store::team_servers::placed(&controller.client().await?, Some(&placed.id)).await?;
-    let Some(Placed { server: service, .. }) = again.into_iter().next() else { return Ok(()) };
+    let again = store::team_servers::placed(&pool.client().await?, Some(&placed.id)).await?;
+    let Some(Placed { server: service, .. }) = again.into_iter().next() else { return Ok(false) };
     let meta = ServiceMeta::replace(current.map_or(0, |meta| meta.index), &Alias { service });
     let meta = meta.map_err(|error| Error::internal(&error))?;
     let written = async {
         discoverd.ensure_service(name, ServiceConfig::default()).await?;
         discoverd.set_meta(name, &meta).await
     };
-    let Err(error) = written.await else { return Ok(()) };
+    let Err(error) = written.await else { return Ok(false) };
     // Another controller has just written it.
     let is_lost =
         matches!(error.code(), Some(ErrorCode::ObjectExists | ErrorCode::PreconditionFailed));
-    if is_lost { Ok(()) } else { Err(unavailable(&error)) }
+    if is_lost { Ok(false) } else { Err(unavailable(&error)) }
 }
 
 /// Deletes the names of removed resources.

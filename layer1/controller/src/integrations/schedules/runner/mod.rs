@@ -22,7 +22,10 @@ use tracing::Instrument as _;
 
 use crate::apps::cron::settings;
 use crate::error::Result;
+use crate::state::Controller;
 use crate::state::hosts::Hosts;
+use crate::state::pacer::Pacer;
+use crate::store::due::Work;
 use crate::store::runs::{self, Claimed};
 use crate::store::schedules;
 
@@ -40,7 +43,14 @@ pub(crate) struct Runner {
 }
 
 impl Runner {
-    pub(crate) fn start(pool: Pool, discoverd: Option<Discoverd>, rounds: Rounds, tasks: &Tasks) {
+    pub(crate) fn start(
+        controller: &Controller,
+        pool: Pool,
+        discoverd: Option<Discoverd>,
+        rounds: Rounds,
+    ) {
+        let tasks = controller.tasks();
+        let mut pacer = Pacer::new(controller, Work::Schedules, INTERVAL);
         let runner = Self { pool, hosts: Hosts::new(discoverd.clone()), discoverd };
         let (steps, slots) = (tasks.clone(), Arc::new(Semaphore::new(CONCURRENT_STEPS)));
         tasks.spawn_until_stop("schedules", async move {
@@ -52,7 +62,7 @@ impl Runner {
                 }
                 crate::state::rounds::record(&rounds, "check the schedules", &result);
                 has_failed = result.is_err();
-                tokio::time::sleep(INTERVAL).await;
+                pacer.wait_after(!has_failed).await;
             }
         });
     }
