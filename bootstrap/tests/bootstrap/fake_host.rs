@@ -220,6 +220,8 @@ async fn add_job(
         internal_ip: None,
         pid: None,
         force_stop: false,
+        restart_at: None,
+        successor: None,
         status: if error.is_some() { JobStatus::Failed } else { JobStatus::Running },
         created_at: Timestamp::default(),
         started_at: Timestamp::default(),

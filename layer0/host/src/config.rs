@@ -48,8 +48,10 @@ pub struct Config {
     pub version: String,
     /// The program `flynn-host`, which installs received packages. Without it they are refused.
     pub installer: Option<PathBuf>,
-    /// Whether jobs with `resurrect` are restarted.
+    /// Whether jobs with `resurrect` or a restart policy are restarted.
     pub resurrect: bool,
+    /// The time without a scheduler's heartbeat after which the host restarts unhealthy jobs.
+    pub scheduler_timeout: Duration,
     /// Services of system jobs that jobs of partition `background` may reach, too.
     pub background_services: Vec<String>,
     /// What jobs may reserve; computed from the machine's memory and processors when absent.
@@ -88,6 +90,7 @@ impl Config {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             installer: None,
             resurrect: true,
+            scheduler_timeout: host_job::SCHEDULER_TIMEOUT,
             background_services: Vec::new(),
             capacity: None,
             defaults: WireDefaults::default(),

@@ -16,7 +16,7 @@ use crate::config::Config;
 use crate::credential::OwnKey;
 use crate::disk_reserve::space;
 use crate::host::Host;
-use crate::jobs::Jobs;
+use crate::jobs::{Jobs, Record};
 use crate::logs::Logs;
 use crate::network_driver::NetworkDriver;
 use crate::removed::Removed;
@@ -99,7 +99,7 @@ impl Daemon {
         runner::stop_all(&self.host).await;
     }
 
-    /// Ends every job because the host shuts down. The next daemon restarts those with `resurrect`.
+    /// Ends every job because the host shuts down. The next daemon restarts those with `resurrect` or a policy.
     pub async fn shut_down(&self) {
         self.release_floating_ip().await;
         runner::shut_down(&self.host).await;
@@ -174,6 +174,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     );
     tasks.spawn_until_stop("CPU weights", crate::cpu_weights::keep_adjusting(host.clone()));
     tasks.spawn_until_stop("memory pressure", crate::memory_pressure::keep_relieving(host.clone()));
+    tasks.spawn_until_stop("unhealthy jobs", runner::keep_healing(host.clone()));
     crate::floating_ip::start(&host);
     tracing::info!(url = %host.url, id = %host.config.id, "host is up");
     Ok(Daemon { running: Running { addrs, tasks }, host })
@@ -212,6 +213,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
     let fetcher = fetcher.with_keys(Arc::new(OwnKey(settings.watch())));
     Ok(Host {
         settings,
+        restarts: runner::Restarts::open(&store, &config, deps.clock.mono())?,
         uid_ranges: UidRanges::open(store.clone())?,
         store,
         scratch: Scratch::open(data.join("scratch"), config.defaults.scratch)
@@ -310,7 +312,7 @@ async fn prepare_spares(host: Arc<Host>) {
 async fn follow_tunnel(host: Arc<Host>) {
     loop {
         host.network.follow_tunnel().await;
-        tokio::time::sleep(TUNNEL_CHECK_INTERVAL).await;
+        kit_tasks::tick(TUNNEL_CHECK_INTERVAL).await;
     }
 }
 
@@ -322,7 +324,7 @@ async fn keep_settings(host: Arc<Host>) {
             tracing::error!(%error, "cannot check the kernel settings, trying again");
         }
         failed = result.is_err();
-        tokio::time::sleep(FIREWALL_CHECK_INTERVAL).await;
+        kit_tasks::tick(FIREWALL_CHECK_INTERVAL).await;
     }
 }
 
@@ -330,7 +332,7 @@ async fn keep_settings(host: Arc<Host>) {
 async fn keep_exceptions(host: Arc<Host>) {
     loop {
         host.network.keep_exceptions().await;
-        tokio::time::sleep(FIREWALL_CHECK_INTERVAL).await;
+        kit_tasks::tick(FIREWALL_CHECK_INTERVAL).await;
     }
 }
 
@@ -338,7 +340,7 @@ async fn keep_exceptions(host: Arc<Host>) {
 async fn keep_firewall(host: Arc<Host>) {
     let mut failed = false;
     loop {
-        tokio::time::sleep(FIREWALL_CHECK_INTERVAL).await;
+        kit_tasks::tick(FIREWALL_CHECK_INTERVAL).await;
         match host.network.keep_firewall().await {
             Ok(is_mended) => {
                 failed = false;
@@ -362,9 +364,11 @@ async fn keep_firewall(host: Arc<Host>) {
 async fn collect(host: Arc<Host>) {
     loop {
         tokio::time::sleep(COLLECT_INTERVAL).await;
+        let records = host.jobs.list().await;
         let of_task = host.clone();
         let work = move || {
-            let (layers, logs) = (collect_once(&of_task), of_task.logs.take_removed());
+            let layers = collect_once(&of_task, &records);
+            let logs = of_task.logs.take_removed();
             Removed::add(&of_task.config.data_dir, layers, logs, of_task.clock.wall().into());
         };
         if let Err(error) = tokio::task::spawn_blocking(work).await {
@@ -387,7 +391,7 @@ fn named_layers(
 }
 
 /// Returns the number of bytes that were removed.
-fn collect_once(host: &Host) -> u64 {
+fn collect_once(host: &Host, jobs: &[Arc<Record>]) -> u64 {
     let (Some(space), Ok(layers)) = (space(host.layers.dir()), host.layers.list()) else {
         return 0;
     };
@@ -399,6 +403,9 @@ fn collect_once(host: &Host) -> u64 {
         }
     };
     in_use.extend(host.mounts.in_use());
+    // A restart must not need the blob store.
+    let current = jobs.iter().filter(|record| record.is_current());
+    in_use.extend(current.flat_map(|record| runner::layer_keys(&record.active.job)));
     let (mark, now) = (Watermark::default(), std::time::SystemTime::now());
     let mut removed = 0;
     for key in host_image::layers_to_remove(layers.clone(), &in_use, space, mark, now) {

@@ -38,6 +38,7 @@ pub(crate) struct Host {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) store: Store,
     pub(crate) jobs: Jobs,
+    pub(crate) restarts: crate::runner::Restarts,
     pub(crate) settings: Settings,
     pub(crate) volumes: Volumes,
     pub(crate) uid_ranges: UidRanges,

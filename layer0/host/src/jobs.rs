@@ -1,6 +1,8 @@
 //! The jobs of this host with their state and reservations. Every change is stored before it is
 //! reported. Nothing is started or stopped here.
 
+mod lineage;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,8 +17,11 @@ use kit_ids::{HostId, JobId};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, broadcast, watch};
 
-use crate::store::{JOBS, OLD_JOBS, Store, StoreError};
+use crate::store::{self, JOBS, OLD_JOBS, Store, StoreError};
 use crate::volumes::Volumes;
+
+use lineage::Lineage;
+pub(crate) use lineage::{ExitCircumstances, PolicyError, StopTarget};
 
 /// How many events a slow subscriber may miss before its stream ends with an error.
 const EVENT_QUEUE: usize = 1024;
@@ -51,7 +56,7 @@ pub(crate) enum Phase {
 const ENV_APP: &str = "FLYNN_APP_ID";
 
 /// The stored record of a job.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     /// What the API shows.
     pub(crate) active: ActiveJob,
@@ -61,6 +66,33 @@ pub(crate) struct Record {
     /// All its resources are released.
     #[serde(default)]
     pub(crate) cleaned: bool,
+    #[serde(default)]
+    pub(crate) lineage: Lineage,
+}
+
+impl Record {
+    /// How long its program ran.
+    pub(crate) fn ran_for(&self) -> Duration {
+        match (self.active.started_at.wall(), self.active.ended_at.wall()) {
+            (Some(start), Some(end)) => end.since_epoch().saturating_sub(start.since_epoch()),
+            (None, _) | (_, None) => Duration::ZERO,
+        }
+    }
+
+    /// Drops the contents of files, which are secret, as soon as no start needs them.
+    fn trimmed(mut self) -> Self {
+        if !self.needs_file_contents() {
+            self.active = without_file_contents(&self.active);
+        }
+        self
+    }
+
+    /// A job that awaits its restart is stored as not cleaned up. After a rollback, a daemon of 0.5.0 thus writes the
+    /// record again, without the restart, which would otherwise happen after the next update.
+    fn to_write(&self) -> Result<store::Change, StoreError> {
+        let cleaned = self.cleaned && !self.active.awaits_restart();
+        store::Change::put(JOBS, self.active.job.id.as_str(), &Self { cleaned, ..self.clone() })
+    }
 }
 
 #[derive(Debug)]
@@ -75,6 +107,12 @@ struct Inner {
     ledger: Ledger,
     /// When old jobs were removed last.
     history_swept: Wall,
+}
+
+impl Inner {
+    fn records(&self) -> impl Iterator<Item = &Arc<Record>> {
+        self.jobs.values().map(|entry| &entry.record)
+    }
 }
 
 /// All jobs of the host.
@@ -129,27 +167,70 @@ impl Jobs {
         wanted: Reservation,
         quick_ends: u32,
     ) -> Result<(), AddError> {
+        self.add_locked(&mut *self.inner.lock().await, job, wanted, quick_ends).await
+    }
+
+    /// Adds the job that `describe` makes of one that awaits its restart. Returns its ID, or `None` if the restart has
+    /// happened or was cancelled.
+    pub(crate) async fn add_successor(
+        &self,
+        predecessor: &JobId,
+        describe: impl FnOnce(&Record, JobId) -> (Job, Reservation) + Send,
+    ) -> Result<Option<JobId>, AddError> {
         let mut inner = self.inner.lock().await;
+        let Some(record) = inner.jobs.get(predecessor).map(|entry| &entry.record) else {
+            return Ok(None);
+        };
+        let pending = record.active.successor.clone().filter(|_| record.active.awaits_restart());
+        let Some(id) = pending else { return Ok(None) };
+        let (job, wanted) = describe(record, id.clone());
+        self.add_locked(&mut inner, job, wanted, 0).await?;
+        Ok(Some(id))
+    }
+
+    async fn add_locked(
+        &self,
+        inner: &mut Inner,
+        mut job: Job,
+        wanted: Reservation,
+        quick_ends: u32,
+    ) -> Result<(), AddError> {
         let id = job.id.clone();
         if inner.jobs.contains_key(&id)
             || self.store.get::<Record>(OLD_JOBS, id.as_str())?.is_some()
         {
             return Err(AddError::Exists);
         }
-        let conflicts = volume_conflicts(&inner, &job);
+        let conflicts = volume_conflicts(inner, &job);
         if !conflicts.is_empty() {
             return Err(AddError::VolumesInUse(conflicts.join(", ")));
         }
-        inner.ledger.reserve(&id, wanted)?;
+        let predecessor = inner.awaiting(&id).map(|record| {
+            job.metadata.insert(META_PREDECESSOR.to_owned(), record.active.job.id.to_string());
+            let mut record = Record::clone(record);
+            record.active.restart_at = None;
+            record.trimmed()
+        });
+        let lineage = predecessor.as_ref().map(Record::lineage_of_successor).unwrap_or_default();
         let active = new_job(job, &self.host, self.now());
-        let record = Record { active, quick_ends, cleaned: false };
-        if let Err(error) = self.store.put(JOBS, id.as_str(), &record).await {
+        let record = Record { active, quick_ends, cleaned: false, lineage };
+        let writes = predecessor.iter().chain([&record]).map(Record::to_write);
+        let writes = writes.collect::<Result<_, _>>()?;
+        // A successor takes over its predecessor's reservation.
+        match predecessor {
+            Some(_) => inner.ledger.adopt(&id, wanted),
+            None => inner.ledger.reserve(&id, wanted)?,
+        }
+        if let Err(error) = self.store.write(writes).await {
             inner.ledger.release(&id);
             return Err(error.into());
         }
         self.emit(EventKind::Create, &record.active);
         let (record, phase) = (Arc::new(record), watch::Sender::new(Phase::Preparing));
         inner.jobs.insert(id, Entry { record, phase });
+        if let Some(predecessor) = predecessor {
+            self.publish(inner, predecessor, None);
+        }
         self.changed.send_modify(|count| *count += 1);
         Ok(())
     }
@@ -166,37 +247,45 @@ impl Jobs {
         id: &JobId,
         event: host_job::Event,
     ) -> Result<Change, StoreError> {
-        let mut inner = self.inner.lock().await;
-        let Inner { jobs, ledger, .. } = &mut *inner;
-        let Some(entry) = jobs.get_mut(id) else { return Ok(Change::Nothing) };
+        self.apply_locked(&mut *self.inner.lock().await, id, event, None).await
+    }
+
+    /// Applies the event that ends a job. With `circumstances`, the same write records the restart that its policy asks
+    /// for.
+    pub(crate) async fn apply_exit(
+        &self,
+        id: &JobId,
+        event: host_job::Event,
+        circumstances: Option<ExitCircumstances>,
+    ) -> Result<(), StoreError> {
+        self.apply_locked(&mut *self.inner.lock().await, id, event, circumstances).await.map(drop)
+    }
+
+    async fn apply_locked(
+        &self,
+        inner: &mut Inner,
+        id: &JobId,
+        event: host_job::Event,
+        circumstances: Option<ExitCircumstances>,
+    ) -> Result<Change, StoreError> {
+        let Some(entry) = inner.jobs.get(id) else { return Ok(Change::Nothing) };
         let mut state = state_of(&entry.record.active);
-        let change = state.handle(event, self.clock.wall());
-        if change == Change::Nothing {
-            return Ok(change);
-        }
-        let mut record = Record::clone(&entry.record);
-        write_state(&mut record.active, &state);
-        // The files were written before the start. Only a successor needs their contents again.
-        if record.active.status != JobStatus::Starting && !record.active.job.resurrect {
-            record.active = without_file_contents(&record.active);
-        }
-        self.store.put(JOBS, id.as_str(), &record).await?;
-        entry.record = Arc::new(record);
-        if state.status.has_ended() {
-            ledger.release(id);
-        }
+        let now = self.clock.wall();
+        let change = state.handle(event, now);
         let kind = match change {
-            Change::Nothing | Change::StopRecorded => None,
+            Change::Nothing => return Ok(change),
+            Change::StopRecorded => None,
             Change::Started => Some(EventKind::Start),
             Change::Stopped => Some(EventKind::Stop),
             Change::ReasonChanged => Some(EventKind::Note),
             Change::Failed => Some(EventKind::Error),
         };
-        if let Some(kind) = kind {
-            self.emit(kind, &entry.record.active);
+        let mut record = Record::clone(&entry.record);
+        write_state(&mut record.active, &state);
+        if let Some(circumstances) = circumstances.filter(|_| state.status.has_ended()) {
+            record.plan_restart(&self.host, circumstances, now);
         }
-        advance(&entry.phase, phase_of(&entry.record));
-        self.changed.send_modify(|count| *count += 1);
+        self.commit(inner, record, kind).await?;
         Ok(change)
     }
 
@@ -206,13 +295,54 @@ impl Jobs {
         id: &JobId,
         change: impl FnOnce(&mut ActiveJob) + Send,
     ) -> Result<(), StoreError> {
+        self.change(id, |record| change(&mut record.active)).await.map(drop)
+    }
+
+    /// Changes the record of a job. Returns the result of `change`, or `None` if the job is not listed.
+    pub(crate) async fn change<T: Send>(
+        &self,
+        id: &JobId,
+        change: impl FnOnce(&mut Record) -> T + Send,
+    ) -> Result<Option<T>, StoreError> {
         let mut inner = self.inner.lock().await;
-        let Some(entry) = inner.jobs.get_mut(id) else { return Ok(()) };
+        let Some(entry) = inner.jobs.get(id) else { return Ok(None) };
         let mut record = Record::clone(&entry.record);
-        change(&mut record.active);
-        self.store.put(JOBS, id.as_str(), &record).await?;
-        entry.record = Arc::new(record);
+        let result = change(&mut record);
+        self.commit(&mut inner, record, None).await?;
+        Ok(Some(result))
+    }
+
+    /// Stores and publishes the record of a listed job, if it differs.
+    async fn commit(
+        &self,
+        inner: &mut Inner,
+        record: Record,
+        kind: Option<EventKind>,
+    ) -> Result<(), StoreError> {
+        let record = record.trimmed();
+        if inner.jobs.get(&record.active.job.id).is_some_and(|entry| *entry.record != record) {
+            self.store.write(vec![record.to_write()?]).await?;
+            self.publish(inner, record, kind);
+        }
         Ok(())
+    }
+
+    /// Replaces a listed record with one that is stored.
+    fn publish(&self, inner: &mut Inner, record: Record, kind: Option<EventKind>) {
+        let id = &record.active.job.id;
+        if !record.is_current() {
+            inner.ledger.release(id);
+        }
+        let Some(entry) = inner.jobs.get_mut(id) else { return };
+        // The scheduler has to replace the job now.
+        let is_cancelled =
+            entry.record.active.awaits_restart() && record.active.successor.is_none();
+        if let Some(kind) = kind.or(is_cancelled.then_some(EventKind::Note)) {
+            self.emit(kind, &record.active);
+        }
+        advance(&entry.phase, phase_of(&record));
+        entry.record = Arc::new(record);
+        self.changed.send_modify(|count| *count += 1);
     }
 
     /// Marks the job as ready: its program waits to be started.
@@ -226,14 +356,9 @@ impl Jobs {
     /// the list.
     pub(crate) async fn cleaned(&self, id: &JobId, silent: bool) -> Result<(), StoreError> {
         let mut inner = self.inner.lock().await;
-        if let Some(entry) = inner.jobs.get_mut(id) {
+        if let Some(entry) = inner.jobs.get(id) {
             let record = Record { cleaned: true, ..Record::clone(&entry.record) };
-            self.store.put(JOBS, id.as_str(), &record).await?;
-            entry.record = Arc::new(record);
-            if !silent {
-                self.emit(EventKind::Cleanup, &entry.record.active);
-            }
-            advance(&entry.phase, Phase::Cleaned);
+            self.commit(&mut inner, record, (!silent).then_some(EventKind::Cleanup)).await?;
         }
         let displaced = evictions(&ended_jobs(&inner, |_| true), KEPT_PER_APP);
         self.evict(&mut inner, displaced).await?;
@@ -366,12 +491,12 @@ impl Jobs {
 /// The jobs that can leave the list. Those that a host or a scheduler may start again from their record never expire.
 /// Neither do those whose data volume exists, because `flynn-host disk` reads its owner from the list.
 fn ended_jobs(inner: &Inner, volume_exists: impl Fn(&str) -> bool) -> Vec<EndedJob> {
-    let all = || inner.jobs.values().map(|entry| &entry.record);
+    let all = || inner.records();
     let replaced: BTreeSet<&str> =
         all().filter_map(|record| record.active.job.meta(META_PREDECESSOR)).collect();
     let restarted = all().filter(|record| is_restarted(&record.active));
     let restarted: BTreeSet<&str> = restarted.map(|record| record.active.job.id.as_str()).collect();
-    let ended = all().filter(|record| record.cleaned).map(|record| {
+    let ended = all().filter(|record| record.cleaned && !record.is_current()).map(|record| {
         let ActiveJob { job, force_stop, ended_at, .. } = &record.active;
         let at = ended_at.wall().unwrap_or_default();
         let listed_for = if *force_stop { LISTED_AFTER_STOP } else { LISTED_AFTER_EXIT };
@@ -439,14 +564,19 @@ pub(crate) fn without_file_contents(active: &ActiveJob) -> ActiveJob {
     active
 }
 
-/// The job's volumes that it needs for itself and that another job uses.
+/// The job's volumes that it needs for itself and that another job uses. A job that awaits its restart keeps its
+/// volumes from other formation jobs. A one-off job may use them meanwhile, and the restart then waits.
 fn volume_conflicts(inner: &Inner, job: &Job) -> Vec<String> {
+    let is_one_off =
+        job.restart.is_none() && job.meta("flynn-controller.formation") != Some("true");
+    let keeps_volumes = |other: &ActiveJob| {
+        let awaits_other = other.awaits_restart() && other.successor.as_ref() != Some(&job.id);
+        !other.status.has_ended() || (awaits_other && !is_one_off)
+    };
     let taken = |volume: &str| {
-        let mut active = inner.jobs.values().map(|entry| &entry.record.active);
-        active.any(|active| {
-            !active.status.has_ended()
-                && active.job.config.volumes.iter().any(|binding| binding.volume == volume)
-        })
+        let mut others =
+            inner.records().map(|record| &record.active).filter(|it| keeps_volumes(it));
+        others.any(|other| other.job.config.volumes.iter().any(|binding| binding.volume == volume))
     };
     let own = job.config.volumes.iter().filter(|binding| !binding.shared);
     own.map(|binding| &binding.volume).filter(|volume| taken(volume)).cloned().collect()
@@ -459,6 +589,8 @@ fn new_job(job: Job, host: &HostId, now: Timestamp) -> ActiveJob {
         internal_ip: None,
         pid: None,
         force_stop: false,
+        restart_at: None,
+        successor: None,
         status: JobStatus::Starting,
         created_at: now,
         started_at: Timestamp::default(),
@@ -504,89 +636,4 @@ fn write_state(active: &mut ActiveJob, state: &JobState) {
 }
 
 #[cfg(test)]
-mod tests {
-    use host_api::VolumeBinding;
-    use kit_clock::SystemClock;
-
-    use super::*;
-
-    /// A job with a password that ended at this time.
-    fn ended(number: usize, at: Wall) -> Record {
-        let mut job = Job::new(format!("host1-{number}").parse().unwrap());
-        job.config.env = [("FLYNN_APP_ID", "app"), ("PASSWORD", "secret")]
-            .map(|(key, value)| (key.to_owned(), value.to_owned()))
-            .into();
-        let mut active = new_job(job, &"host1".parse().unwrap(), at.into());
-        (active.status, active.exit_status, active.ended_at) =
-            (JobStatus::Crashed, Some(3), at.into());
-        Record { active, quick_ends: 0, cleaned: true }
-    }
-
-    /// Records as earlier versions stored them: with everything.
-    #[tokio::test]
-    async fn removed_jobs_are_deleted_later_and_their_secrets_at_once() {
-        let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(dir.path()).unwrap();
-        let clock = SystemClock::start();
-        let now = clock.wall();
-        store.put(OLD_JOBS, "host1-900", &ended(900, now)).await.unwrap();
-        store.put(OLD_JOBS, "host1-901", &ended(901, Wall::EPOCH)).await.unwrap();
-        for number in 0..=KEPT_PER_APP {
-            let at = Wall::from_epoch(now.since_epoch() + Duration::from_secs(number as u64));
-            store.put(JOBS, &format!("host1-{number}"), &ended(number, at)).await.unwrap();
-        }
-        let capacity = Reservation::default();
-        let jobs = Jobs::open(store, "host1".parse().unwrap(), capacity, Arc::new(clock)).unwrap();
-        jobs.cleaned(&"host1-5".parse().unwrap(), true).await.unwrap();
-        assert_eq!(jobs.list().await.len(), KEPT_PER_APP);
-        let known = async |id: &str| jobs.get(&id.parse().unwrap()).await.unwrap();
-        for id in ["host1-0", "host1-900"] {
-            let kept = known(id).await.unwrap().active;
-            assert_eq!((kept.status, kept.exit_status), (JobStatus::Crashed, Some(3)));
-            assert_eq!(kept.job.config.env.keys().collect::<Vec<_>>(), ["FLYNN_APP_ID"]);
-        }
-        assert!(known("host1-901").await.is_none());
-    }
-
-    /// Each database move leaves the jobs of a deleted server, which no later job of that app displaces.
-    #[tokio::test]
-    async fn jobs_of_deleted_database_servers_expire() {
-        let dir = tempfile::tempdir().unwrap();
-        let (store, clock) = (Store::open(dir.path()).unwrap(), SystemClock::start());
-        // The name, whether it was stopped, its predecessor and its volume. The oldest is first.
-        let servers = [
-            ("stopped", true, None, "destroyed"),
-            ("crashed", false, None, "destroyed"),
-            ("successor", true, Some("host1-crashed"), "destroyed"),
-            ("with-data", true, None, "kept"),
-            ("due", false, None, "destroyed"),
-            ("system", true, None, "destroyed"),
-        ];
-        for (second, (name, is_stopped, predecessor, volume)) in (1..).zip(servers) {
-            let mut record = ended(0, Wall::from_epoch(Duration::from_secs(second)));
-            record.active.force_stop = is_stopped;
-            let job = &mut record.active.job;
-            (job.id, job.resurrect) = (format!("host1-{name}").parse().unwrap(), true);
-            job.partition = if name == "system" { name } else { "user" }.to_owned();
-            job.metadata.extend(predecessor.map(|id| (META_PREDECESSOR.to_owned(), id.to_owned())));
-            let binding = VolumeBinding { volume: volume.to_owned(), ..VolumeBinding::default() };
-            job.config.volumes.push(binding);
-            store.put(JOBS, &format!("host1-{name}"), &record).await.unwrap();
-        }
-        for number in 0..KEPT_PER_HOST {
-            store
-                .put(JOBS, &format!("host1-{number}"), &ended(number, clock.wall()))
-                .await
-                .unwrap();
-        }
-        let capacity = Reservation::default();
-        let jobs = Jobs::open(store, "host1".parse().unwrap(), capacity, Arc::new(clock)).unwrap();
-        let expire = async || {
-            jobs.expire(&["kept".to_owned()].into()).await.unwrap();
-            let listed = jobs.list().await.into_iter().filter(|record| record.active.job.resurrect);
-            Vec::from_iter(listed.map(|record| record.active.job.id.unique_part().to_owned()))
-        };
-        assert_eq!(expire().await, ["due", "successor", "system", "with-data"]);
-        assert_eq!(expire().await, ["due", "system", "with-data"]);
-    }
-}
+mod tests;

@@ -42,8 +42,9 @@ const PURE: [&str; 16] = [
 
 /// What pure crates may use beside `std`. Optional dependencies are for those who store or send their types.
 /// jiff is built with its own time zone database and without access to the system's.
-const PURE_MAY_USE: [&str; 18] = [
+const PURE_MAY_USE: [&str; 19] = [
     "compose-file",
+    "host-job",
     "serde",
     "kit-ids",
     "kit-units",

@@ -44,6 +44,14 @@ pub struct ActiveJob {
     /// or what ended it, such as `killed: out of memory (limit 1 GB)`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// An extension: the job has a restart policy and has exited, and its host starts a successor at this time or
+    /// later. Until then the job keeps its reservation, layers and volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart_at: Option<Timestamp>,
+    /// An extension: the job that replaces it because of its restart policy. While `restart_at` is set, it does not
+    /// exist yet, and adding a job with this ID counts as the restart. A cancelled restart clears both.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<JobId>,
 }
 
 /// The status of a job: a number in JSON, where `starting` is left out.
@@ -131,7 +139,8 @@ pub enum EventKind {
     Error,
     /// Its resources are released.
     Cleanup,
-    /// An extension: its `error` changed while its program runs, because it went up or is not up.
+    /// An extension: its `error` changed while its program runs, because it went up or is not up. Or its pending
+    /// restart was cancelled.
     Note,
     /// A kind this client does not know.
     #[serde(other)]

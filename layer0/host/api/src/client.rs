@@ -60,6 +60,12 @@ impl HostClient {
         self.http.get_json("/host/jobs").await
     }
 
+    /// The changes of the list since the response with the cursor `since`. Older daemons respond with status 404.
+    pub async fn changed_jobs(&self, since: &str) -> Result<crate::ChangedJobs, ClientError> {
+        let since = kit_http::encode_component(since);
+        self.http.get_json(&format!("/host/changed-jobs?since={since}")).await
+    }
+
     /// The jobs that start or run.
     pub async fn active_jobs(&self) -> Result<BTreeMap<JobId, ActiveJob>, ClientError> {
         self.http.get_json("/host/jobs?active=true").await
@@ -99,7 +105,8 @@ impl HostClient {
         }
     }
 
-    /// Stops a job: asks its program to end, after 30 s kills it.
+    /// Stops a job: asks its program to end, after 30 s kills it. For a job with a restart policy, it cancels a pending
+    /// restart or stops the latest successor.
     pub async fn stop_job(&self, id: &JobId) -> Result<(), ClientError> {
         let request = Request::new(http::Method::DELETE, &format!("/host/jobs/{id}"));
         self.http.send(request.timeout(STOP_TIMEOUT)).await.map(drop)
@@ -110,7 +117,8 @@ impl HostClient {
         self.put_empty(&format!("/host/jobs/{id}/signal/{signal}")).await
     }
 
-    /// Takes a job's services out of discoverd, so that it can be stopped without lost requests.
+    /// Takes a job's services out of discoverd, so that it can be stopped without lost requests. The job or its latest
+    /// successor loses its restart policy for good.
     pub async fn deregister_job(&self, id: &JobId) -> Result<(), ClientError> {
         self.put_empty(&format!("/host/jobs/{id}/discoverd-deregister")).await
     }

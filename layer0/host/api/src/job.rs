@@ -8,8 +8,8 @@ use kit_ids::JobId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ContainerConfig;
 use crate::omit::empty;
+use crate::{ContainerConfig, RestartPolicy};
 
 /// Metadata of a job that its host restarted: the id of the predecessor.
 pub const META_PREDECESSOR: &str = "flynn-host.predecessor";
@@ -46,6 +46,9 @@ pub struct Job {
     /// Whether its host restarts it whenever it ended without a stop request.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub resurrect: bool,
+    /// An extension: when its host restarts it. Hosts of 0.5.0 drop it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restart: Option<RestartPolicy>,
     /// Bundles of devices and capabilities.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "Vec::is_empty")]
     pub profiles: Vec<Profile>,
@@ -62,6 +65,7 @@ impl Job {
             partition: String::new(),
             config: ContainerConfig::default(),
             resurrect: false,
+            restart: None,
             profiles: Vec::new(),
         }
     }

@@ -26,6 +26,7 @@ mod groups;
 mod health;
 mod job;
 mod join;
+mod journal;
 mod layers;
 mod log_search;
 mod master_keys;
@@ -35,6 +36,7 @@ mod peers;
 mod platform_line;
 mod prefix;
 mod probe;
+mod restart;
 mod services;
 mod sink;
 mod status;
@@ -87,6 +89,7 @@ pub use join::{
     GROWTH_SERVICE, InvalidJoinToken, JOIN_PATH, JoinRequest, JoinResponse, JoinSetup, JoinToken,
     NewJoinToken,
 };
+pub use journal::{ChangedJobs, JobJournal};
 pub use kit_artifact::Architecture;
 pub use layers::{LayerCheck, LayerDamage};
 pub use log_search::{LogFilter, LogLine, LogPage, LogPosition, LogQuery, LogRange};
@@ -96,6 +99,9 @@ pub use peers::{InvalidKey, Peer, PeerList, PublicKey};
 pub use platform_line::{PlatformLine, PlatformSource};
 pub use prefix::{InvalidTemplate, PrefixTemplate};
 pub use probe::{PROBE_ERROR_PREFIX, PROBE_PATH, PROBE_USER_AGENT, ProbeMode};
+pub use restart::{
+    HealthPolicy, RestartOn, RestartPolicy, RestartToken, SchedulerHeartbeat, UNHEALTHY_PREFIX,
+};
 pub use services::{is_database_alias, is_peer_name, is_platform_service};
 pub use sink::{Sink, SinkInfo};
 pub use status::{

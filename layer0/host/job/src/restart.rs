@@ -1,5 +1,5 @@
 //! Decides whether a host restarts an ended job, and after which delay. A host restarts its jobs
-//! with `resurrect` unless a stop was requested; all other jobs are restarted by their scheduler.
+//! with `resurrect` unless a stop was requested; jobs with a restart policy have their own rule.
 
 use std::time::Duration;
 

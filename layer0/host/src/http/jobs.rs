@@ -6,18 +6,19 @@ use std::sync::atomic::Ordering;
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use host_api::{Job, Refusal, ResourceKind};
+use host_api::{Job, Refusal, ResourceKind, RestartPolicy, SchedulerHeartbeat};
 use host_container::protocol::Order;
 use host_job::NotEnoughMemory;
 use http::HeaderMap;
 use kit_http::{ApiError, Json, Query, wants_sse};
+use kit_ids::JobId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::health::disk;
 use super::{event_stream, job_id, store_error, unknown_job};
 use crate::host::Host;
-use crate::jobs::{AddError, without_file_contents};
+use crate::jobs::{AddError, PolicyError, without_file_contents};
 use crate::runner::{self, JobStage, StopError};
 use crate::supervisor::{OrderError, order};
 use crate::volumes::VolumeError;
@@ -123,15 +124,7 @@ pub(super) async fn stop(
     Path(id): Path<String>,
 ) -> Result<(), ApiError> {
     let id = job_id(&id)?;
-    // The job is stopped even if the client disconnects.
-    let (host_of_task, job) = (host.clone(), id.clone());
-    let (done, answer) = tokio::sync::oneshot::channel();
-    host.tasks.spawn_until_stop("stop", async move {
-        // The client may have disconnected.
-        drop(done.send(runner::stop(&host_of_task, &job).await));
-    });
-    let stopped =
-        answer.await.map_err(|_| ApiError::service_unavailable("the daemon is stopping"))?;
+    let stopped = complete(host.clone(), async move { runner::stop(&host, &id).await }).await?;
     stopped.map_err(|error| match error {
         StopError::Unknown => unknown_job(),
         StopError::AlreadyStopped => ApiError::conflict(error.to_string()),
@@ -143,7 +136,57 @@ pub(super) async fn deregister(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
 ) -> Result<(), ApiError> {
-    send(&host, &id, Order::Deregister).await
+    let id = job_id(&id)?;
+    let drain = |host: Arc<Host>| async move { host.jobs.drain(&id).await };
+    let latest = complete(host.clone(), drain(host.clone())).await?;
+    let latest = latest.map_err(|error| store_error(&error))?.ok_or_else(unknown_job)?;
+    send(&host, &latest, Order::Deregister).await
+}
+
+pub(super) async fn set_policy(
+    State(host): State<Arc<Host>>,
+    Path(id): Path<String>,
+    Json(policy): Json<RestartPolicy>,
+) -> Result<(), ApiError> {
+    change_policy(host, job_id(&id)?, Some(policy)).await
+}
+
+pub(super) async fn remove_policy(
+    State(host): State<Arc<Host>>,
+    Path(id): Path<String>,
+) -> Result<(), ApiError> {
+    change_policy(host, job_id(&id)?, None).await
+}
+
+async fn change_policy(
+    host: Arc<Host>,
+    id: JobId,
+    policy: Option<RestartPolicy>,
+) -> Result<(), ApiError> {
+    let changed = complete(host.clone(), async move { host.jobs.set_policy(&id, policy).await });
+    changed.await?.map_err(|error| match error {
+        PolicyError::Unknown => unknown_job(),
+        PolicyError::Refused(_) => ApiError::conflict(error.to_string()),
+        PolicyError::Store(error) => store_error(&error),
+    })
+}
+
+pub(super) async fn heartbeat(
+    State(host): State<Arc<Host>>,
+    Json(SchedulerHeartbeat { token }): Json<SchedulerHeartbeat>,
+) -> Result<(), ApiError> {
+    let stored = complete(host.clone(), async move { runner::heartbeat(&host, token).await });
+    stored.await?.map_err(|error| store_error(&error))
+}
+
+/// Completes a change even if the client disconnects.
+async fn complete<T: Send + 'static>(
+    host: Arc<Host>,
+    change: impl Future<Output = T> + Send + 'static,
+) -> Result<T, ApiError> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    host.tasks.spawn_until_stop("change a job", async move { drop(done.send(change.await)) });
+    result.await.map_err(|_| ApiError::service_unavailable("the daemon is stopping"))
 }
 
 pub(super) async fn signal(
@@ -152,17 +195,16 @@ pub(super) async fn signal(
 ) -> Result<(), ApiError> {
     let number =
         signal.parse::<i32>().map_err(|_| ApiError::validation("sig", "must be an integer"))?;
-    send(&host, &id, Order::Signal { signal: number }).await
+    send(&host, &job_id(&id)?, Order::Signal { signal: number }).await
 }
 
-async fn send(host: &Host, id: &str, wanted: Order) -> Result<(), ApiError> {
-    let id = job_id(id)?;
-    let found = host.jobs.get(&id).await.map_err(|error| ApiError::internal(&error))?;
+async fn send(host: &Host, id: &JobId, wanted: Order) -> Result<(), ApiError> {
+    let found = host.jobs.get(id).await.map_err(|error| ApiError::internal(&error))?;
     let record = found.ok_or_else(unknown_job)?;
     if record.active.status != host_api::JobStatus::Running {
         return Err(ApiError::conflict("host: job not running"));
     }
-    order(&host.job_dir(&id), wanted).await.map_err(|error| match error {
+    order(&host.job_dir(id), wanted).await.map_err(|error| match error {
         OrderError::Refused(reason) => ApiError::conflict(reason),
         OrderError::Unreachable(_) | OrderError::Timeout => ApiError::internal(&error),
     })
@@ -176,7 +218,7 @@ fn parse_job(id: &str, body: Value) -> Result<Job, ApiError> {
         fields.insert("id".to_owned(), Value::from(id));
     }
     let id_text = fields.get("id").and_then(Value::as_str).unwrap_or_default();
-    if let Err(error) = id_text.parse::<kit_ids::JobId>() {
+    if let Err(error) = id_text.parse::<JobId>() {
         return Err(ApiError::validation("id", error));
     }
     let job: Job = serde_json::from_value(Value::Object(fields)).map_err(|_| ApiError::syntax())?;

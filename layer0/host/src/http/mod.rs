@@ -3,6 +3,7 @@
 mod attach;
 mod build_caches;
 mod callers;
+mod changed_jobs;
 mod credential;
 mod direct;
 mod direct_output;
@@ -44,6 +45,7 @@ pub(crate) use status::overlay;
 pub(crate) fn router(host: Arc<Host>) -> Router {
     let routes = Router::new()
         .route("/host/jobs", get(jobs::list))
+        .route("/host/changed-jobs", changed_jobs::route())
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
         .route("/host/database-jobs/{id}", put(jobs::add))
         .route("/host/team-jobs/{id}", put(jobs::add))
@@ -51,6 +53,8 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/v2/jobs/{id}", put(jobs::add))
         .route("/host/jobs/{id}/discoverd-deregister", put(jobs::deregister))
         .route("/host/jobs/{id}/signal/{signal}", put(jobs::signal))
+        .route("/host/jobs/{id}/restart-policy", put(jobs::set_policy).delete(jobs::remove_policy))
+        .route("/host/scheduler-heartbeat", put(jobs::heartbeat))
         .route("/host/jobs/{id}/exec", post(exec::exec))
         .route("/host/status", get(status::status))
         .route("/host/health", get(health::health))

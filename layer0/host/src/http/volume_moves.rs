@@ -104,7 +104,7 @@ async fn open(host: &Host, id: &str, query: &SourceQuery) -> Result<(File, Descr
     let source = host.volumes.open_source(id, query).await.map_err(volume_error)?;
     // The volume is sealed, so no job can get it after this check.
     if query.is_final
-        && let Some(job) = user_of(host, &query.volume).await
+        && let Some(job) = user_of(host, &query.volume, |it| !it.active.status.has_ended()).await
     {
         let message = format!("volume {:?} is still in use by job {job}", query.volume);
         return Err(ApiError::service_unavailable(message));

@@ -12,6 +12,7 @@ use kit_ids::JobId;
 
 use super::{event_stream, store_error};
 use crate::host::Host;
+use crate::jobs::Record;
 use crate::volumes::{PROVIDER, VolumeError};
 
 pub(super) async fn list(State(host): State<Arc<Host>>, headers: HeaderMap) -> Response {
@@ -53,19 +54,17 @@ pub(super) async fn destroy(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
 ) -> Result<(), ApiError> {
-    if let Some(job) = user_of(&host, &id).await {
+    if let Some(job) = user_of(&host, &id, Record::is_current).await {
         return Err(ApiError::conflict(format!("volume {id:?} is in use by job {job}")));
     }
     host.volumes.destroy(&id).await.map_err(volume_error)
 }
 
-/// A starting or running job with the volume.
-pub(super) async fn user_of(host: &Host, id: &str) -> Option<JobId> {
+/// A job with the volume, of those that `counts` selects.
+pub(super) async fn user_of(host: &Host, id: &str, counts: fn(&Record) -> bool) -> Option<JobId> {
     let jobs = host.jobs.list().await;
-    let user = jobs.iter().map(|record| &record.active).find(|active| {
-        !active.status.has_ended()
-            && active.job.config.volumes.iter().any(|binding| binding.volume == id)
-    });
+    let mut jobs = jobs.iter().filter(|record| counts(record)).map(|record| &record.active);
+    let user = jobs.find(|it| it.job.config.volumes.iter().any(|binding| binding.volume == id));
     user.map(|active| active.job.id.clone())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use host_api::JobStatus;
+use host_api::{Job, JobStatus, META_PREDECESSOR};
 use kit_ids::JobId;
 
 use super::follow::read_exit;
@@ -25,7 +25,7 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
     let live: Vec<JobId> = live.map(|(record, _)| record.active.job.id.clone()).collect();
     for (record, stage) in &stages {
         let job = &record.active.job;
-        if !record.active.status.has_ended() {
+        if record.is_current() {
             host.jobs.adopt(&job.id, host.limits(job).reservation).await;
         }
         if is_live(stage) {
@@ -55,12 +55,17 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
     host.scratch.sweep(&live).await;
     sweep_layers(host).await;
     sweep_folders(host, &stages.iter().map(|(record, _)| &record.active.job.id).collect());
+    let needs_successor = |record: &&Record| restart::needs_successor(record, &all);
+    let exited = all.iter().map(Arc::as_ref).filter(needs_successor);
+    let exited: Vec<&Record> = exited.filter(|it| !live.contains(&it.active.job.id)).collect();
+    let starting = |record: &&Record| record.active.status == JobStatus::Starting;
+    host.restarts.set_order(exited.iter().copied().filter(|record| !starting(record)));
     let count = stages.len();
     for (record, stage) in stages {
         spawn(host, record.active.job.id.clone(), stage);
     }
-    for record in all.iter().filter(|record| restart::is_due(record, &all)) {
-        restart::restart_if_due(host, &record.active.job.id).await?;
+    for record in exited.iter().filter(|record| record.cleaned) {
+        restart::restart_if_due(host, &record.active.job.id, true).await?;
     }
     tracing::info!(jobs = count, live = live.len(), "adopted the jobs of an earlier daemon");
     Ok(())
@@ -80,27 +85,26 @@ fn stage_of(host: &Host, record: &Record) -> JobStage {
     let never_started = active.status == JobStatus::Starting
         && exit.is_none()
         && !dir.join(host_container::protocol::SPOOL_NAME).exists();
-    if never_started { JobStage::New(None) } else { JobStage::Ended(exit) }
+    // A restart that was under way needs the same permission as a pending one.
+    let is_restart = record.policy().is_some() && active.job.meta(META_PREDECESSOR).is_some();
+    if never_started && !is_restart { JobStage::New(None) } else { JobStage::Ended(exit) }
+}
+
+/// The keys of a job's layers.
+pub(crate) fn layer_keys(job: &Job) -> Vec<host_image::LayerKey> {
+    let keys = job.mountspecs.iter().filter_map(|spec| {
+        let size = u64::try_from(spec.size).unwrap_or(0);
+        let hashes = spec.hashes.clone();
+        host_image::Layer { id: spec.id.clone(), url: String::new(), size, hashes }.key().ok()
+    });
+    keys.collect()
 }
 
 /// Keeps the layers of a running job mounted.
 async fn hold_layers(host: &Arc<Host>, record: &Record) {
     let job = &record.active.job;
     let mounts = host.mounts.clone();
-    let keys: Vec<_> = job
-        .mountspecs
-        .iter()
-        .filter_map(|spec| {
-            let size = u64::try_from(spec.size).unwrap_or(0);
-            let layer = host_image::Layer {
-                id: spec.id.clone(),
-                url: String::new(),
-                size,
-                hashes: spec.hashes.clone(),
-            };
-            layer.key().ok()
-        })
-        .collect();
+    let keys = layer_keys(job);
     let acquired = tokio::task::spawn_blocking(move || {
         keys.iter().map(|key| mounts.adopt(key)).collect::<Result<Vec<_>, _>>()
     });

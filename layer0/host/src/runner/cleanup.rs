@@ -37,8 +37,12 @@ pub(super) async fn clean_up(
     silent: bool,
 ) -> Result<(), CleanUpError> {
     let Some(record) = host.jobs.get(id).await? else { return Ok(()) };
+    let awaits_restart = record.active.awaits_restart();
     let job = record.active.job;
     end_processes(host, &job).await.map_err(CleanUpError::Processes)?;
+    if awaits_restart {
+        remember_temporary_volumes(host, &job).await?;
+    }
     let mut left = Vec::new();
     if let Err(error) = host.network.detach_job(id).await {
         left.push(format!("network: {error}"));
@@ -68,6 +72,20 @@ async fn end_processes(host: &Arc<Host>, job: &Job) -> std::io::Result<()> {
     let (host, id) = (host.clone(), job.id.clone());
     let end = move || host.launcher.end(&host.config.cgroup_prefix, partition, &id);
     tokio::task::spawn_blocking(end).await.map_err(std::io::Error::other)?
+}
+
+/// Stores the size and metadata of the volumes that are destroyed with the job, for its successor.
+async fn remember_temporary_volumes(host: &Host, job: &Job) -> Result<(), StoreError> {
+    for binding in job.config.volumes.iter().filter(|binding| binding.delete_on_stop) {
+        let Some(info) = host.volumes.get(&binding.volume).await else { continue };
+        let remembered = host.jobs.change(&job.id, |record| {
+            let volumes = &mut record.lineage.temporary_volumes;
+            volumes.retain(|known| known.id != info.id);
+            volumes.push(info);
+        });
+        remembered.await?;
+    }
+    Ok(())
 }
 
 /// Destroys the job's own volumes and returns those that stay, with the reason. Volumes of a

@@ -59,6 +59,8 @@ struct Follower<'a> {
     resumed: bool,
     /// Whether its program was seen running.
     started: bool,
+    /// Whether its record says that its services were up.
+    was_up: bool,
     exit: Option<ExitRecord>,
     /// `None` for jobs without a log.
     disk: Option<DiskWatch>,
@@ -92,6 +94,7 @@ pub(super) async fn follow(
         waits_for_attachers,
         resumed,
         started,
+        was_up: false,
         exit,
         disk,
         memory,
@@ -285,6 +288,7 @@ impl Follower<'_> {
     async fn note_problems(&mut self, services: &[ServiceReport]) {
         let problems: Vec<_> = services.iter().filter_map(|one| one.problem.as_deref()).collect();
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
+        let is_up = problem.is_none() && !services.is_empty() && services.iter().all(|it| it.up);
         let checked = Event::Checked { problem: problem.clone() };
         match self.host.jobs.apply(self.job, checked).await {
             Ok(Change::ReasonChanged) => {
@@ -301,6 +305,10 @@ impl Follower<'_> {
             Err(error) => {
                 tracing::warn!(job = %self.job, %error, "cannot record why the job is not up");
             }
+        }
+        if is_up && !self.was_up {
+            let noted = self.host.jobs.change(self.job, |record| record.lineage.was_up = true);
+            self.was_up = noted.await.is_ok();
         }
     }
 
@@ -338,8 +346,9 @@ fn log_dropped(host: &Host, pump: &mut Pump, stream: SupervisorStream, bytes: u6
 async fn record_start(host: &Arc<Host>, job: &JobId, pid: Option<u32>) -> Result<(), StoreError> {
     host.jobs.update(job, |active| active.pid = pid).await?;
     host.jobs.apply(job, Event::Started).await?;
-    // The stop was requested while the job started.
-    if host.jobs.get(job).await?.is_some_and(|record| record.active.force_stop) {
+    // The stop was requested while the job started, or an earlier daemon did not finish it.
+    let record = host.jobs.get(job).await?;
+    if record.is_some_and(|it| it.active.force_stop || it.lineage.unhealthy.is_some()) {
         stop::end_in_background(host, job);
     }
     Ok(())
@@ -440,7 +449,9 @@ async fn event_of(host: &Host, job: &JobId, exit: Option<ExitRecord>) -> Event {
                     return event;
                 }
                 let terms = terms(host, job).await;
-                let reason = terms.and_then(|terms| ending::reason(&exit, terms));
+                let record = host.jobs.get(job).await.ok().flatten();
+                let unhealthy = record.and_then(|record| record.lineage.unhealthy);
+                let reason = unhealthy.or_else(|| ending::reason(&exit, terms?));
                 Event::Exited { status: exit.exit_status(), reason }
             }
             State::Failed | State::Initial | State::Ready | State::Running => {

@@ -3,11 +3,13 @@
 //! adopts the job.
 
 mod adopt;
+mod boot;
 mod cleanup;
 mod description;
 mod disk_watch;
 mod ending;
 mod follow;
+mod healing;
 mod https;
 mod memory;
 mod pause;
@@ -19,6 +21,7 @@ mod stop;
 mod time_limit;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use host_api::Timestamp;
@@ -28,13 +31,16 @@ use kit_ids::JobId;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::host::Host;
+use crate::jobs::ExitCircumstances;
 use crate::store::StoreError;
 use crate::supervisor::Supervisor;
 
-pub(crate) use adopt::adopt_all;
+pub(crate) use adopt::{adopt_all, layer_keys};
+pub(crate) use boot::{Restarts, heartbeat};
 use cleanup::CleanUpError;
 use follow::End;
 pub(crate) use follow::{read_exit, wire_stream};
+pub(crate) use healing::keep_healing;
 pub(crate) use memory::{cgroup_of, protected_cache};
 pub(crate) use pause::HostJobs;
 pub(crate) use prepare::{describe_running, parse_partition, watched};
@@ -76,6 +82,15 @@ pub(crate) fn spawn(host: &Arc<Host>, job: JobId, stage: JobStage) {
 }
 
 async fn run(host: &Arc<Host>, job: &JobId, stage: JobStage) {
+    let is_adopted = matches!(stage, JobStage::Ended(_) | JobStage::CleanUp);
+    let is_boot = match &stage {
+        JobStage::Ended(None) => true,
+        // When a machine shuts down, its init system ends the jobs after the daemon.
+        JobStage::Ended(Some(_)) => {
+            host.jobs.get(job).await.ok().flatten().is_some_and(|it| boot::predates_boot(&it))
+        }
+        JobStage::New(_) | JobStage::Running(_) | JobStage::CleanUp => false,
+    };
     let outcome = match stage {
         JobStage::New(permit) => run_new(host, job, permit).await,
         JobStage::Running(supervisor) => {
@@ -92,24 +107,28 @@ async fn run(host: &Arc<Host>, job: &JobId, stage: JobStage) {
         if let host_job::Event::Failed { reason } = &event {
             tracing::warn!(%job, %reason, "job failed");
         }
-        let apply = |event| async { host.jobs.apply(job, event).await.map(drop) };
-        retry_until_stored(job, || apply(event.clone())).await;
+        let circumstances = host.config.resurrect.then(|| ExitCircumstances {
+            host_is_draining: host.settings.now().draining,
+            is_boot: is_boot || host.shutting_down.load(Ordering::SeqCst),
+        });
+        retry_until_stored(job, || host.jobs.apply_exit(job, event.clone(), circumstances)).await;
         if let Some(ran) = outcome.ran {
             retry_until_stored(job, || correct_times(host, job, ran)).await;
         }
     }
     let silent = outcome.silent;
+    let restart = || restart::restart_if_due(host, job, is_adopted);
     let Err(error) = cleanup::clean_up(host, job, silent).await else {
-        retry_until_stored(job, || restart::restart_if_due(host, job)).await;
+        retry_until_stored(job, restart).await;
         return;
     };
     tracing::warn!(%job, %error, "cannot release all resources of the job, trying again");
     if matches!(error, CleanUpError::Processes(_)) {
         // A successor beside processes of this job would share its data.
         retry_until_stored(job, || cleanup::clean_up(host, job, silent)).await;
-        retry_until_stored(job, || restart::restart_if_due(host, job)).await;
+        retry_until_stored(job, restart).await;
     } else {
-        retry_until_stored(job, || restart::restart_if_due(host, job)).await;
+        retry_until_stored(job, restart).await;
         retry_until_stored(job, || cleanup::clean_up(host, job, silent)).await;
     }
 }

@@ -68,9 +68,13 @@ pub(super) async fn prepare(
     id: &JobId,
     permit: Option<OwnedSemaphorePermit>,
 ) -> Result<(JobSpec, Option<OwnedSemaphorePermit>), PrepareError> {
-    let mut job = host.jobs.get(id).await?.ok_or(PrepareError::Gone)?.active.job;
+    let record = host.jobs.get(id).await?.ok_or(PrepareError::Gone)?;
+    let mut job = record.active.job;
     let place = description::id_space_of(&job)?;
     let permit = wait_until_configured(host, &job, permit).await;
+    if !record.lineage.temporary_volumes.is_empty() {
+        super::restart::renew_volumes(host, &job, &record.lineage.temporary_volumes).await;
+    }
     super::memory::size_build(&mut job, host.config.capacity().memory);
     let limits = host.limits(&job);
     let cache = build_caches::locate(host, &job).await;
@@ -93,7 +97,8 @@ pub(super) async fn prepare(
     let stored = job.clone();
     host.jobs
         .update(id, move |active| {
-            active.job = stored;
+            // The policy may have changed meanwhile.
+            active.job = Job { restart: active.job.restart, ..stored };
             active.internal_ip = external_ip.map(Into::into);
         })
         .await?;

@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use host_api::{Job, MAX_STOP_TIMEOUT};
 use host_container::protocol::Order;
-use host_job::Change;
 use kit_ids::JobId;
 
 use super::description::stop_signal;
 use crate::host::Host;
-use crate::jobs::Phase;
+use crate::jobs::{Phase, StopTarget};
 use crate::store::StoreError;
 use crate::supervisor::{OrderError, order};
 
@@ -19,6 +18,8 @@ const TERM: i32 = libc::SIGTERM;
 const KILL: i32 = libc::SIGKILL;
 /// How long the processes of a killed job may take to end.
 const KILL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a shutdown waits for a job to start.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a job was not stopped.
 #[derive(Debug, thiserror::Error)]
@@ -31,33 +32,32 @@ pub(crate) enum StopError {
     Store(#[from] StoreError),
 }
 
-/// Stops a job. One that runs gets SIGTERM and after its stop timeout SIGKILL; one that is still
-/// starting is stopped as soon as possible.
+/// Stops a job or its latest successor, or cancels its pending restart. One that runs gets SIGTERM and after its stop
+/// timeout SIGKILL; one that is still starting is stopped as soon as possible.
 pub(crate) async fn stop(host: &Arc<Host>, job: &JobId) -> Result<(), StopError> {
-    let record = host.jobs.get(job).await?.ok_or(StopError::Unknown)?;
-    if record.active.status.has_ended() {
-        // A job that crashes at once spends nearly all of its time waiting for its restart.
-        if record.active.job.resurrect && !record.active.force_stop {
-            host.jobs.update(job, |active| active.force_stop = true).await?;
+    match host.jobs.request_stop(job).await? {
+        StopTarget::Unknown => Err(StopError::Unknown),
+        StopTarget::Ended => Err(StopError::AlreadyStopped),
+        StopTarget::CancelledRestart => Ok(()),
+        StopTarget::Live { job, is_repeated } => {
+            // Programs may take a second SIGTERM as a request to end at once.
+            if !(is_repeated && ended_in_time(host, &job).await) {
+                end(host, &job.id).await;
+            }
+            Ok(())
         }
-        return Err(StopError::AlreadyStopped);
     }
-    let change = host.jobs.apply(job, host_job::Event::StopRequested).await?;
-    // Programs may take a second SIGTERM as a request to end at once.
-    let is_told = change == Change::Nothing && ended_in_time(host, &record.active.job).await;
-    if !is_told {
-        end(host, job).await;
-    }
-    Ok(())
 }
 
-/// Stops every running job.
+/// Stops every running job, and cancels the pending restarts.
 pub(crate) async fn stop_all(host: &Arc<Host>) {
-    let stops = running(host).await.into_iter().map(|job| stop_or_log(host, job.id));
+    let records = host.jobs.list().await;
+    let current = records.iter().filter(|record| record.is_current());
+    let stops = current.map(|record| stop_or_log(host, record.active.job.id.clone()));
     futures_util::future::join_all(stops).await;
 }
 
-/// Ends every job because the host shuts down. Jobs with `resurrect` are not marked as stopped, so
+/// Ends every job because the host shuts down. Jobs with `resurrect` or a restart policy are not marked as stopped, so
 /// that the next daemon restarts them. Discoverd ends last, because all others deregister their
 /// services there.
 pub(crate) async fn shut_down(host: &Arc<Host>) {
@@ -72,9 +72,21 @@ pub(crate) async fn shut_down(host: &Arc<Host>) {
     }
 }
 
-/// Stops a job without cancelling the restart of one with `resurrect`.
+/// Stops a job without cancelling the restart of one with `resurrect` or a restart policy.
 pub(crate) async fn stop_for_restart(host: &Arc<Host>, job: &Job) {
-    if job.resurrect { end(host, &job.id).await } else { stop_or_log(host, job.id.clone()).await }
+    let has_policy = job.restart.is_some() && host.config.resurrect;
+    if job.resurrect || (has_policy && has_started(host, &job.id).await) {
+        end(host, &job.id).await;
+    } else {
+        stop_or_log(host, job.id.clone()).await;
+    }
+}
+
+/// Waits a moment for a job that is still starting, because only a stop request can end its preparation.
+async fn has_started(host: &Host, job: &JobId) -> bool {
+    let Some(mut phase) = host.jobs.phase(job).await else { return true };
+    let started = phase.wait_for(|phase| *phase >= Phase::Running);
+    tokio::time::timeout(START_TIMEOUT, started).await.is_ok()
 }
 
 async fn running(host: &Host) -> Vec<Job> {
@@ -89,7 +101,7 @@ async fn stop_or_log(host: &Arc<Host>, job: JobId) {
     }
 }
 
-/// Ends a job whose stop was requested while it started.
+/// Ends a job whose record says why, without waiting for it.
 pub(super) fn end_in_background(host: &Arc<Host>, job: &JobId) {
     let (host_of_task, job) = (host.clone(), job.clone());
     host.tasks.spawn_until_stop("stop", async move { end(&host_of_task, &job).await });

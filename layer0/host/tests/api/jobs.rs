@@ -58,6 +58,29 @@ async fn events_and_logs_of_a_job_are_in_order() {
 }
 
 #[tokio::test]
+async fn a_cursor_gets_the_changed_jobs_until_the_daemon_restarts() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    let mut cursor = host.client.changed_jobs("").await.unwrap().cursor;
+    for id in ["host1-one", "host1-two"] {
+        let job = machine.job(id, &["exit", "0"]).await;
+        let mut events = host.client.events(Some(&job.id)).await.unwrap();
+        host.client.add_job(&job).await.unwrap();
+        kinds_until(&mut events, EventKind::Cleanup).await;
+        let changes = host.client.changed_jobs(&cursor).await.unwrap();
+        assert!(!changes.is_complete);
+        assert_eq!(changes.jobs, [host.client.job(&job.id).await.unwrap()]);
+        cursor = changes.cursor;
+    }
+    host.stop().await;
+    let host = machine.start().await;
+    let changes = host.client.changed_jobs(&cursor).await.unwrap();
+    assert!(changes.is_complete);
+    assert_eq!(changes.jobs.len(), 2);
+    host.stop().await;
+}
+
+#[tokio::test]
 async fn a_job_survives_a_restart_of_the_daemon_with_a_complete_log() {
     let machine = Machine::new();
     let host = machine.start().await;

@@ -13,5 +13,6 @@ mod master_keys;
 mod members;
 mod mock_host;
 mod registration;
+mod restarts;
 mod sinks;
 mod volume_moves;

@@ -87,6 +87,7 @@ impl host::NetworkDriver for MockNetwork {
 /// Supervisors whose program is its arguments: `say TEXT`, `lose TEXT`, `exit N`, `kill SIGNAL`, `wait` for a
 /// signal, have a `problem TEXT` with its service, `hang up` on all connections, `meet` the test, or
 /// `exit unreported N`, of which only new connections learn. `read` meets the test after the first input, and exits at its end.
+/// With `down TEXT` first, its service has that problem from the start.
 #[derive(Clone, Debug)]
 pub(crate) struct Supervisors {
     meeting: Arc<Barrier>,
@@ -170,7 +171,10 @@ impl Supervisor {
             has_stdin_ended: false,
             exit: None,
             signal: None,
-            problem: (None, true),
+            problem: (
+                spec.args.first().is_some_and(|it| it == "down").then(|| spec.args[1].clone()),
+                true,
+            ),
             connections: Vec::new(),
         };
         let shared = Arc::new((Mutex::new(shared), std::sync::Condvar::new()));
@@ -211,6 +215,7 @@ impl Supervisor {
                 ("exit unreported", Some(status)) => {
                     self.record_end(End(Some(status.parse().unwrap()), None));
                 }
+                ("down", _) => {}
                 ("meet", _) => {
                     self.meeting.wait();
                 }
@@ -522,6 +527,11 @@ impl Machine {
 impl Running {
     pub(crate) async fn stop(self) {
         self.daemon.stop().await;
+    }
+
+    /// Stops all jobs, like `daemon --force`.
+    pub(crate) async fn stop_jobs(&self) {
+        self.daemon.stop_jobs().await;
     }
 
     /// Stops the daemon and its jobs, like Ctrl-C.

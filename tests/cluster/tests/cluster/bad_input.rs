@@ -68,6 +68,7 @@ const HOST: Surface = Surface {
         ("GET PUT DELETE", "/host/jobs/*"),
         ("PUT", "/host/jobs/*/discoverd-deregister"),
         ("PUT", "/host/jobs/*/signal/*"),
+        ("PUT DELETE", "/host/jobs/*/restart-policy"),
         ("POST", "/host/network"),
         ("POST", "/host/discoverd"),
         ("POST", "/host/tags"),

@@ -3,7 +3,6 @@
 
 mod behaviour;
 mod data;
-mod healing;
 mod properties;
 mod scale;
 mod shared;

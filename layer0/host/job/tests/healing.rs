@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use host_job::{Activity, Healer, HealingRule, Health};
 use kit_clock::Mono;
-use placement::{Activity, Healer, HealingRule, Health};
 use proptest::prelude::*;
 
 const RULE: HealingRule = HealingRule {
