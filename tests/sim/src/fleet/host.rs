@@ -4,7 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use host_job::{AddressPool, Change, Event as JobEvent, JobState, Ledger, Reservation};
+use host_job::{
+    AddressPool, Change, Event as JobEvent, JobState, Ledger, Reservation, Restart, TokenCheck,
+};
 use kit_clock::Wall;
 use kit_ids::JobId;
 use kit_units::{Bytes, Millicpu};
@@ -19,7 +21,10 @@ pub(super) struct Record {
     pub(super) process: ProcessName,
     pub(super) life: JobState,
     pub(super) created: Wall,
-    pub(super) quick_ends: u32,
+    /// Its restart count, or with `resurrect` its predecessors that ended soon after their start.
+    pub(super) restarts: u32,
+    /// The restart that its policy has asked for.
+    pub(super) pending: Option<Restart>,
     pub(super) predecessor: Option<JobId>,
     /// The first job of its chain of predecessors.
     pub(super) root: JobId,
@@ -33,6 +38,7 @@ pub(super) struct JobReport {
     pub(super) life: JobState,
     pub(super) created: Wall,
     pub(super) predecessor: Option<JobId>,
+    pub(super) awaits_restart: bool,
 }
 
 /// A running program. It continues when the daemon dies.
@@ -67,6 +73,12 @@ pub(super) struct Host {
     pub(super) addresses_on_disk: Disk<AddressPool>,
     /// The jobs' network devices in the kernel, which remain without the daemon.
     pub(super) links: BTreeSet<JobId>,
+    /// A new daemon is recording the exits that it has found.
+    pub(super) is_adopting: bool,
+    /// What discoverd says about its restart token.
+    pub(super) token: TokenCheck,
+    /// The roots of the jobs with a policy whose stop it has acknowledged.
+    pub(super) stopped_lineages: BTreeSet<JobId>,
 }
 
 impl Host {
@@ -88,6 +100,9 @@ impl Host {
             addresses: AddressPool::default(),
             addresses_on_disk: Disk::default(),
             links: BTreeSet::new(),
+            is_adopting: false,
+            token: TokenCheck::Missing,
+            stopped_lineages: BTreeSet::new(),
         }
     }
 
@@ -167,6 +182,7 @@ impl World {
             life: record.life.clone(),
             created: record.created,
             predecessor: record.predecessor.clone(),
+            awaits_restart: record.pending.is_some(),
         };
         let jobs = found.disk.read().iter().map(listed).collect();
         let to = self.scheduler_node(scheduler);
@@ -196,14 +212,14 @@ impl World {
         order: Order,
         predecessor: Option<JobId>,
         root: JobId,
-        quick_ends: u32,
+        restarts: u32,
     ) {
         let (now, takes) = (self.env.now(), self.env.random.millis(1, 200));
         let host = &mut self.hosts[number];
         let Order { job, process } = order;
         let created = host.clock.wall(now);
         let life = JobState::default();
-        let record = Record { process, life, created, quick_ends, predecessor, root };
+        let record = Record { process, life, created, restarts, pending: None, predecessor, root };
         self.env.note(format_args!("host {number} takes {job}: {record:?}"));
         let mut jobs = host.jobs();
         jobs.insert(job.clone(), record);

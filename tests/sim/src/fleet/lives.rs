@@ -2,11 +2,18 @@
 
 use std::time::Duration;
 
-use host_job::{Change, Decision, Event as JobEvent, Outcome, RestartRule, Status};
+use host_job::{Change, Decision, Event as JobEvent, JobState, Outcome, RestartRule, Status};
 use kit_ids::JobId;
 
 use super::host::{Program, reservation};
 use super::{Event, Order, World, process};
+
+pub(super) fn ran_for(life: &JobState) -> Duration {
+    match (life.started_at, life.ended_at) {
+        (Some(start), Some(end)) => end.since_epoch().saturating_sub(start.since_epoch()),
+        (None, _) | (_, None) => Duration::ZERO,
+    }
+}
 
 impl World {
     pub(super) fn synced(&mut self, number: usize, boot: u64, job: JobId) {
@@ -79,6 +86,8 @@ impl World {
         if !host.up || !host.disk.read().contains_key(job) {
             return;
         }
+        let job = &self.stop_lineage(number, job);
+        let host = &mut self.hosts[number];
         let wall = host.clock.wall(now);
         host.report(job, JobEvent::StopRequested, wall);
         host.disk.sync();
@@ -119,9 +128,12 @@ impl World {
 
     /// Releases what an ended job used, and decides whether it is restarted.
     fn ended(&mut self, number: usize, job: &JobId) {
+        let awaits_restart = self.plan_restart(number, job);
         let host = &mut self.hosts[number];
         host.disk.sync();
-        host.ledger.release(job);
+        if !awaits_restart {
+            host.ledger.release(job);
+        }
         host.check();
         self.take_address_back(number, job);
         self.decide(number, job);
@@ -131,15 +143,11 @@ impl World {
         let seed = self.env.random.number();
         let host = &self.hosts[number];
         let Some(record) = host.disk.read().get(job) else { return };
-        let ran_for = match (record.life.started_at, record.life.ended_at) {
-            (Some(start), Some(end)) => end.since_epoch().saturating_sub(start.since_epoch()),
-            (None, _) | (_, None) => Duration::ZERO,
-        };
         let outcome = Outcome {
             resurrect: process(record.process.as_str()).resurrect,
             stop_requested: record.life.stop_requested,
-            ran_for,
-            quick_ends: record.quick_ends,
+            ran_for: ran_for(&record.life),
+            quick_ends: record.restarts,
         };
         if let Decision::Restart { delay, quick_ends } =
             RestartRule::default().decide(outcome, seed)

@@ -9,6 +9,7 @@
 //! At every moment:
 //! - the programs of a host never reserve more than its capacity;
 //! - a host keeps the jobs it has accepted, and no restarted job runs beside its predecessor or twice;
+//! - a job with a restart policy keeps its reservation until its restart, and never returns after a stop;
 //! - a job that ended never changes again, however late and often its start and end are reported;
 //! - no two running jobs have the same address, and none has one that a job of another app used within a
 //!   minute;
@@ -20,6 +21,7 @@
 mod addresses;
 mod host;
 mod lives;
+mod policy;
 mod power;
 mod scheduler;
 
@@ -121,6 +123,11 @@ enum Event {
         boot: u64,
         job: JobId,
         quick_ends: u32,
+    },
+    RestartIsDue {
+        host: usize,
+        boot: u64,
+        job: JobId,
     },
     DaemonBack {
         host: usize,
@@ -270,6 +277,7 @@ impl Model for World {
             Event::Restart { host, boot, job, quick_ends } => {
                 self.restart(host, boot, job, quick_ends);
             }
+            Event::RestartIsDue { host, boot, job } => self.restart_is_due(host, boot, job),
             Event::DaemonBack { host, boot } => self.daemon_back(host, boot),
             Event::RepeatedReport { host, boot, job, what } => {
                 self.repeated_report(host, boot, &job, what)

@@ -52,7 +52,7 @@ impl World {
     }
 
     /// A new daemon takes over the running programs, notes which jobs ended, and restarts those with
-    /// `resurrect`.
+    /// `resurrect` or a policy.
     pub(super) fn daemon_back(&mut self, number: usize, boot: u64) {
         let host = &mut self.hosts[number];
         if host.up || host.boot != boot || !host.powered {
@@ -64,7 +64,10 @@ impl World {
         self.read_addresses(number);
         let host = &mut self.hosts[number];
         let jobs = host.jobs();
-        for (job, record) in jobs.iter().filter(|(_, record)| !record.life.status.has_ended()) {
+        host.is_adopting = true;
+        let current =
+            jobs.iter().filter(|(_, it)| !it.life.status.has_ended() || it.pending.is_some());
+        for (job, record) in current {
             host.ledger.adopt(job, reservation(&record.process));
         }
         for (job, record) in &jobs {
@@ -80,6 +83,8 @@ impl World {
                 self.report_exit(number, job, JobEvent::Failed { reason });
             }
         }
+        self.hosts[number].is_adopting = false;
+        self.resume_restarts(number);
         let unknown = self.hosts[number].programs.keys().find(|job| !jobs.contains_key(*job));
         assert_eq!(unknown, None, "a program runs that its host does not know");
     }

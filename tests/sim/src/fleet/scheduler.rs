@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use host_job::Status;
+use host_job::{Status, TokenCheck};
 use kit_clock::{Mono, Wall};
 use kit_ids::{HostId, JobId};
 use placement::{HostState, Job, JobState, Plan, Policy, Refusal, Retry, Snapshot, Start};
 
 use super::host::{JobReport, capacity};
+use super::lives::ran_for;
+use super::policy::has_policy;
 use super::{Event, Order, World, host_id, key, process};
 use crate::{NodeClock, Random};
 
@@ -126,8 +128,11 @@ impl World {
         for host in 0..hosts {
             if cache.answered.contains(&host) {
                 cache.unresponsive.remove(&host);
-            } else {
-                cache.unresponsive.entry(host).or_insert(mono);
+                self.hosts[host].token = TokenCheck::Valid;
+            } else if mono.since(*cache.unresponsive.entry(host).or_insert(mono))
+                >= POLICY.lost_after
+            {
+                self.hosts[host].token = TokenCheck::Revoked;
             }
         }
         cache.note_ends(mono, wall);
@@ -158,7 +163,8 @@ impl World {
         let listed =
             cache.lists.iter().flat_map(|(host, jobs)| jobs.iter().map(|job| (*host, job)));
         let again: Vec<(usize, JobId)> = listed
-            .filter(|(_, job)| !job.life.status.has_ended() && cache.stopped.contains(&job.id))
+            .filter(|(_, job)| !job.life.status.has_ended() || job.awaits_restart)
+            .filter(|(_, job)| cache.stopped.contains(&job.id))
             .map(|(host, job)| (host, job.id.clone()))
             .collect();
         for (host, job) in again {
@@ -193,9 +199,12 @@ impl Cache {
             if !job.life.status.has_ended() || !wanted || !self.ended.insert(job.id.clone()) {
                 continue;
             }
+            if has_policy(&job.process) && has_successor(job, &self.lists) {
+                continue;
+            }
             // A job that another scheduler ordered is not counted here.
             let Some(restarts) = self.restarts.get(&job.id) else { continue };
-            let (restarts, not_before) = POLICY.retry(*restarts, ran_for(job), now);
+            let (restarts, not_before) = POLICY.retry(*restarts, ran_for(&job.life), now);
             let (host, process) = (host_id(host), job.process.clone());
             self.retries.push(Retry { formation: key(), process, host, restarts, not_before });
         }
@@ -259,20 +268,16 @@ impl Cache {
 /// Whether an ended job is about to be restarted by its host.
 fn restarts_on_host(job: &JobReport, lists: &BTreeMap<usize, Vec<JobReport>>, wall: Wall) -> bool {
     let ended = job.life.ended_at.map(Wall::since_epoch).unwrap_or_default();
-    let succeeded =
-        || lists.values().flatten().any(|other| other.predecessor.as_ref() == Some(&job.id));
-    process(job.process.as_str()).resurrect
+    let resurrects = process(job.process.as_str()).resurrect
         && job.life.status.has_ended()
         && !job.life.stop_requested
         && wall.since_epoch().saturating_sub(ended) < RESURRECTION
-        && !succeeded()
+        && !has_successor(job, lists);
+    job.awaits_restart || resurrects
 }
 
-fn ran_for(job: &JobReport) -> Duration {
-    match (job.life.started_at, job.life.ended_at) {
-        (Some(start), Some(end)) => end.since_epoch().saturating_sub(start.since_epoch()),
-        (None, _) | (_, None) => Duration::ZERO,
-    }
+fn has_successor(job: &JobReport, lists: &BTreeMap<usize, Vec<JobReport>>) -> bool {
+    lists.values().flatten().any(|other| other.predecessor.as_ref() == Some(&job.id))
 }
 
 fn planned_job(host: usize, job: &JobReport, state: JobState) -> Job {
