@@ -44,7 +44,7 @@ enum Bench {
     },
     /// Memory of the idle platform by process, before and after BENCH_APPS (1,000) deployments and deletions
     Memory,
-    /// Latencies, CPU and memory with BENCH_APPS (1,000) apps on fake hosts, beside a tenth of them
+    /// Latencies, CPU, wake-ups and memory with BENCH_APPS (1,000) apps on fake hosts, beside a tenth of them
     Scale,
     /// The 99th percentile latency of an app beside misbehaving ones
     Neighbours {

@@ -6,12 +6,15 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post, put};
 use controller_api::{META_APP, META_TYPE};
 use discoverd_api::{Heartbeat, Instance, ServiceConfig};
-use host_api::{ActiveJob, Event, EventKind, HostUsage, Job, JobStatus, JobUsage, Timestamp};
+use host_api::{
+    ActiveJob, ChangedJobs, Event, EventKind, HostUsage, Job, JobJournal, JobStatus, JobUsage,
+    Timestamp,
+};
 use http::HeaderMap;
 use kit_clock::{Clock as _, SystemClock};
 use kit_http::{ApiError, Json, sse};
@@ -29,7 +32,8 @@ struct FakeHost {
     port: u16,
     discoverd: discoverd_api::Client,
     tasks: Tasks,
-    jobs: Mutex<BTreeMap<JobId, ActiveJob>>,
+    jobs: Mutex<BTreeMap<JobId, Arc<ActiveJob>>>,
+    journal: Mutex<JobJournal<ActiveJob>>,
     heartbeats: Mutex<BTreeMap<JobId, Heartbeat>>,
     /// Only the last event is kept: schedulers use events just to start a round.
     events: watch::Sender<Option<Event>>,
@@ -54,6 +58,7 @@ pub(super) async fn start(
         discoverd: discoverd.clone(),
         tasks: tasks.clone(),
         jobs: Mutex::default(),
+        journal: Mutex::new(JobJournal::new(port.into())),
         heartbeats: Mutex::default(),
         events: watch::Sender::new(None),
     };
@@ -62,6 +67,8 @@ pub(super) async fn start(
         .route("/host/status", get(status))
         .route("/storage/providers/default/volumes", post(async |volume: Json<Value>| volume))
         .route("/host/usage", get(usage))
+        .route("/host/scheduler-heartbeat", put(async || Json(json!({}))))
+        .route("/host/changed-jobs", get(changed))
         .route("/host/jobs", get(list))
         .route("/host/jobs/{id}", get(show).put(add).delete(stop))
         .route("/host/jobs/{id}/discoverd-deregister", put(deregister));
@@ -75,7 +82,7 @@ async fn status(State(host): Host) -> Json<Value> {
 }
 
 async fn usage(State(host): Host) -> Json<HostUsage> {
-    let usage = |active: &ActiveJob| {
+    let usage = |active: &Arc<ActiveJob>| {
         Some(JobUsage {
             id: active.job.id.clone(),
             app: active.job.meta(META_APP)?.parse().ok()?,
@@ -97,7 +104,9 @@ async fn usage(State(host): Host) -> Json<HostUsage> {
 
 async fn list(State(host): Host, headers: HeaderMap) -> Response {
     if !kit_http::wants_sse(&headers) {
-        return Json(&*host.jobs.lock()).into_response();
+        let jobs = host.jobs.lock();
+        return Json(BTreeMap::from_iter(jobs.iter().map(|(id, job)| (id, &**job))))
+            .into_response();
     }
     sse::response(futures_util::stream::unfold(host.events.subscribe(), async |mut events| {
         events.changed().await.ok()?;
@@ -106,8 +115,18 @@ async fn list(State(host): Host, headers: HeaderMap) -> Response {
     }))
 }
 
+async fn changed(
+    State(host): Host,
+    Query(query): Query<BTreeMap<String, String>>,
+) -> Json<ChangedJobs> {
+    let since = query.get("since").map_or("", String::as_str);
+    let mut journal = host.journal.lock();
+    let listed = host.jobs.lock().values().cloned().collect();
+    Json(journal.changes(listed, |job| job, since))
+}
+
 async fn show(State(host): Host, Path(id): Path<JobId>) -> Result<Json<ActiveJob>, ApiError> {
-    let job = host.jobs.lock().get(&id).cloned();
+    let job = host.jobs.lock().get(&id).map(|job| ActiveJob::clone(job));
     job.map(Json).ok_or_else(|| ApiError::object_not_found("no such job"))
 }
 
@@ -133,6 +152,8 @@ async fn add(State(host): Host, Json(job): Json<Job>) -> Json<Value> {
         internal_ip: None,
         pid: None,
         force_stop: false,
+        restart_at: None,
+        successor: None,
         status: if is_app { JobStatus::Running } else { JobStatus::Starting },
         created_at: if is_app { now() } else { Timestamp::default() },
         started_at: now(),
@@ -140,7 +161,7 @@ async fn add(State(host): Host, Json(job): Json<Job>) -> Json<Value> {
         exit_status: None,
         error: None,
     };
-    jobs.insert(id.clone(), active);
+    jobs.insert(id.clone(), Arc::new(active));
     host.events.send_replace(Some(Event { event: EventKind::Start, job_id: id, job: None }));
     Json(json!({}))
 }
@@ -153,7 +174,7 @@ async fn deregister(State(host): Host, Path(id): Path<JobId>) {
 }
 
 async fn stop(State(host): Host, Path(id): Path<JobId>) {
-    if let Some(active) = host.jobs.lock().get_mut(&id) {
+    if let Some(active) = host.jobs.lock().get_mut(&id).map(Arc::make_mut) {
         (active.status, active.force_stop) = (JobStatus::Done, true);
         (active.ended_at, active.exit_status) = (now(), Some(0));
     }

@@ -1,12 +1,12 @@
-//! One platform with a tenth of the apps, and then with all. Each app has a route and two jobs on fake hosts.
+//! One platform without apps, with a tenth of them, and with all. Each app has a route and two jobs on fake hosts.
 
 mod host;
+mod idle;
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{Platform, on_default_platform};
+use cluster_tests::on_default_platform;
 use controller_api::{Formation, JobState, Route};
 use kit_http::Request;
 use kit_tasks::Tasks;
@@ -14,21 +14,22 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::sleep;
 
 use crate::apps::{self, Apps};
-use crate::figures::{self, Column, Series, print_columns};
+use crate::figures::{Column, Series, print_columns};
 use crate::memory;
 
 const HOSTS: usize = 10;
 const JOBS_PER_APP: u32 = 2;
 const REQUESTS: usize = 21;
 const DEPLOYMENTS: usize = 5;
-/// Long enough for two rounds of the scheduler and one poll of metrics.
-const IDLE: Duration = Duration::from_secs(20);
 const TIMEOUT: Duration = Duration::from_secs(600);
 /// The app that is deployed and gets routes.
 const APP: &str = "app0";
 
 pub(crate) fn measure() {
     on_default_platform("bench", async |platform| {
+        for (label, value) in idle::measure(&platform).await {
+            println!("scale, one host without apps: {value:7.1} {label}");
+        }
         let (apps, tasks) = (Apps::connect(&platform).await?, Tasks::root("hosts"));
         for number in 0..HOSTS {
             host::start(format!("fake{number}"), platform.node.host.ip, &apps.discoverd, &tasks)
@@ -44,7 +45,7 @@ pub(crate) fn measure() {
             let per_app = started.elapsed().as_secs_f64() * 1e3 / f64::from(to - from);
             let mut column = vec![("ms per app to create and start all".to_owned(), per_app)];
             column.extend(latencies(&apps).await?);
-            column.extend(idle_cpu(&platform).await);
+            column.extend(idle::measure(&platform).await);
             column.extend(memory::rows(&memory::by_process(&platform)));
             columns.push((format!("{to} apps"), column));
         }
@@ -147,23 +148,4 @@ async fn wait_until_routed(domain: &str) -> anyhow::Result<()> {
         ensure!(started.elapsed() < cluster_tests::TIMEOUT, "{domain} is not routed: {response}");
         sleep(Duration::from_millis(1)).await;
     }
-}
-
-/// The CPU usage while nothing changes, by program.
-async fn idle_cpu(platform: &Platform) -> Column {
-    // Old jobs of the last deployment are still being stopped.
-    sleep(Duration::from_secs(2)).await;
-    let pids = platform.node.host.everything().into_iter();
-    let before: Vec<_> =
-        pids.filter_map(|pid| Some((pid, figures::processor_time(pid)?))).collect();
-    sleep(IDLE).await;
-    let mut by_program = BTreeMap::<String, f64>::new();
-    for (pid, before) in before {
-        let Some(after) = figures::processor_time(pid) else { continue };
-        *by_program.entry(memory::program(pid)).or_default() +=
-            (after - before) * 100.0 / IDLE.as_secs_f64();
-    }
-    let all = ("all".to_owned(), by_program.values().sum());
-    let rows = by_program.into_iter().filter(|(_, percent)| *percent >= 0.2).chain([all]);
-    rows.map(|(name, percent)| (format!("% of a CPU when idle, {name}"), percent)).collect()
 }
