@@ -82,6 +82,7 @@ mod run_settings;
 mod scaling;
 mod scaling_text;
 mod schedule;
+mod scheduler;
 mod server_name;
 mod service;
 mod shared_database;
@@ -264,6 +265,7 @@ pub use scaling_text::{format_duration, parse_duration};
 pub use schedule::{
     Concurrency, META_CRON, NewRun, NewSchedule, Run, RunState, Schedule, short_id,
 };
+pub use scheduler::{ChangeScope, MAX_JOB_RECORDS, SchedulerChange};
 pub use service::{free_service_name, service_name, taken_service};
 pub use shared_database::SharedDatabase;
 pub use shared_variable::{SharedEnvChange, SharedVariable, SharedVariableUse};

@@ -49,6 +49,19 @@ pub(crate) struct Partial {
     formation: ExpandedFormation,
 }
 
+impl Partial {
+    pub(crate) fn app(&self) -> Option<&AppId> {
+        self.formation.app.as_ref()?.id.as_ref()
+    }
+
+    /// The formation with only the ID of its release.
+    pub(crate) fn without_release(self) -> ExpandedFormation {
+        let release =
+            controller_api::Release { id: self.release.parse().ok(), ..Default::default() };
+        ExpandedFormation { release: Some(release), ..self.formation }
+    }
+}
+
 /// The formations that have a count above zero and are not held, with their sizes.
 pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<(Partial, i64)>> {
     let query = format!(
@@ -167,7 +180,7 @@ async fn complete(db: &impl Db, partials: Vec<Partial>) -> Result<Vec<ExpandedFo
     partials.into_iter().map(complete).collect()
 }
 
-/// Adds the apps and pending requests. The scheduler requests all formations in every round, so the number of queries
+/// Adds the apps and pending requests. A list may have all formations, so the number of queries
 /// is constant. They belong together: `db` is a snapshot. The formations of held apps get no counts, so that no
 /// scheduler starts their jobs, and a sleeping process type gets a count of zero.
 async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {

@@ -42,6 +42,7 @@ mod resources;
 mod restores;
 mod routes;
 mod scaling;
+mod scheduler;
 mod schedules;
 mod server_settings;
 mod sso;

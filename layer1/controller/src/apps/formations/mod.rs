@@ -152,7 +152,7 @@ pub(crate) async fn list(
 }
 
 /// Adds what a scheduler needs to start jobs.
-async fn deliver(
+pub(super) async fn deliver(
     delivery: Delivery,
     controller: Controller,
     mut formations: Vec<ExpandedFormation>,

@@ -9,6 +9,7 @@ pub(crate) mod kill;
 pub(crate) mod log;
 pub(crate) mod original_client;
 pub(crate) mod run;
+pub(crate) mod scheduler;
 pub(crate) mod shared_volumes;
 
 use axum::extract::Path;
@@ -37,22 +38,31 @@ pub(crate) async fn put(
     headers: HeaderMap,
     Json(body): Json<Value>,
 ) -> Result<Json<Job>> {
-    let body = check::object(body)?;
-    check::one_of(&body, "state", &RECORDED)?;
-    let job: Job = check::read(body)?;
-    let uuid = job.uuid.clone().ok_or_else(|| Error::field("uuid", "must be the job's id"))?;
+    let job = parse_record(body)?;
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     fencing::check(&change, &headers).await?;
+    let job = record(&mut change, job).await?;
+    change.commit().await?;
+    Ok(Json(job))
+}
+
+fn parse_record(body: Value) -> Result<Job> {
+    let body = check::object(body)?;
+    check::one_of(&body, "state", &RECORDED)?;
+    check::read(body)
+}
+
+async fn record(change: &mut Change<'_>, job: Job) -> Result<Job> {
+    let uuid = job.uuid.clone().ok_or_else(|| Error::field("uuid", "must be the job's id"))?;
     if job.completed {
-        completion::scale_down(&mut change, &job, &uuid).await?;
+        completion::scale_down(change, &job, &uuid).await?;
     }
-    let job = store::jobs::upsert(&change, job, &uuid).await?;
+    let job = store::jobs::upsert(change, job, &uuid).await?;
     let state = job.state.map_or("", JobState::as_str);
     change.announce(job.app.as_ref(), EventType::Job, &uuid, Op::Other, &job)?;
     change.at_most_once(format!("{uuid}|{state}"));
-    change.commit().await?;
-    Ok(Json(job))
+    Ok(job)
 }
 
 /// `GET /apps/A/jobs`

@@ -242,7 +242,9 @@ fn outcome(status: StatusCode, state: &State) -> Option<&'static str> {
 fn is_routine(method: &Method, route: &str, caller: &Caller) -> bool {
     match (method.as_str(), route) {
         ("PUT", "/apps/{app}/jobs/{id}" | "/volumes/{id}")
-        | ("POST", "/scheduler-turns" | "/apps/{app}/volumes/claim") => caller.token().is_none(),
+        | ("POST", "/scheduler-turns" | "/scheduler-records" | "/apps/{app}/volumes/claim") => {
+            caller.token().is_none()
+        }
         ("POST", "/build-claims" | "/ssh/logins" | "/ssh/logouts")
         | ("PUT", "/build-claims/{id}") => {
             matches!(caller.identity, Identity::Component(_))

@@ -5,7 +5,7 @@ use controller_api::Role::{Deployer, Viewer};
 
 use super::bodies;
 use super::row::{Cheap, ClusterAudit, Row, TeamAudit, Unaudited, delete, get, post, put};
-use crate::apps::jobs::{self, exec, fencing, kill, log, run};
+use crate::apps::jobs::{self, exec, fencing, kill, log, run, scheduler};
 use crate::identity::auth::Rule::{App, Authenticated, ClusterAdmin};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
@@ -55,6 +55,17 @@ pub(super) fn rows() -> Vec<Row> {
             .query::<String>("stream_types", "`stdout,stderr` by default.")
             .downloads("text/plain")
             .streams::<bodies::LogEvent>(),
+        get("/scheduler-changes", ClusterAdmin, Unaudited, Cheap, scheduler::changes, "List the formations, jobs and volumes of changed apps")
+            .note("For the scheduler.")
+            .query::<String>("since", "The cursor of an earlier response. Without a valid one, all apps count as changed.")
+            .query::<bool>("all", "Also list unchanged apps, without their releases.")
+            .returns::<Vec<api::SchedulerChange>>(),
+        post("/scheduler-records", ClusterAdmin, ClusterAudit, Cheap, scheduler::record, "Record the states of several jobs")
+            .note("For the scheduler. Stores all records or none.")
+            .header::<i64>("Flynn-Scheduler-Turn", "The scheduler's fencing token.")
+            .takes::<Vec<api::Job>>()
+            .limit(BodyLimit::LARGE)
+            .returns::<Vec<api::Job>>(),
         post("/scheduler-turns", ClusterAdmin, ClusterAudit, Cheap, fencing::begin, "Issue a fencing token")
             .note("For the scheduler.")
             .returns::<api::SchedulerTurn>(),

@@ -201,6 +201,8 @@ fn processes() -> Vec<Case> {
         case("GET /apps/$app/log/search?source=app,flynn", Viewer).stream_until("eof"),
         case("GET /apps/$app/log/router", Viewer),
         case("PUT /apps/$app/log/router?wait=0", Admin).body(r#"{"enabled": true}"#),
+        case("GET /scheduler-changes", ClusterAdmin),
+        case("POST /scheduler-records", ClusterAdmin).body("[]"),
         case("POST /scheduler-turns", ClusterAdmin),
     ]
 }

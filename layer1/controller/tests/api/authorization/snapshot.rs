@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use crate::support::Server;
 
-/// These tables only record requests. They keep their rows, which are searched at the end.
-const LOGS: &str = "'events', 'audit_entries', 'audit_chain'";
+/// These tables only record requests and changes. They keep their rows, which are searched at the end.
+const LOGS: &str = "'app_changes', 'events', 'audit_entries', 'audit_chain'";
 
 const SETUP: &str = "CREATE SCHEMA saved;
     CREATE TABLE saved.written_tables (name text);

@@ -240,6 +240,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("DELETE", "/metrics/push", Safe("it only stops sending metrics")),
     ("POST", "/artifacts", CREATES),
     ("POST", "/releases", CREATES),
+    ("POST", "/scheduler-records", Safe("the scheduler corrects the records of listed jobs")),
     ("POST", "/scheduler-turns", Safe("the leading scheduler takes the next token")),
     ("POST", "/providers", CREATES),
     ("POST", "/providers/{provider}/removed-resources/purge", Safe("it refuses a database in use")),
