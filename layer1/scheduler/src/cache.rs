@@ -5,18 +5,25 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use controller_api::JobState;
+use host_job::Healer;
 use kit_clock::Mono;
 use kit_ids::{AppId, HostId, JobId};
-use placement::{FormationKey, Healer, ProcessName, Refusal, Retry};
+use placement::{FormationKey, ProcessName, Refusal, Reservation, Retry};
 
 use crate::cluster::{DurableState, HostInfo, HostReport};
+use crate::mirror::{ControllerMirror, HostMirror};
+use crate::scope::Scope;
 use crate::view::View;
 
 /// A host that registered once, or to which recorded jobs refer.
 #[derive(Clone, Debug)]
 pub(crate) struct KnownHost {
     pub(crate) info: HostInfo,
+    pub(crate) mirror: HostMirror,
+    /// Has only the jobs of the apps that the round covers.
     pub(crate) report: HostReport,
+    /// The reservations of the other jobs.
+    pub(crate) omitted: Vec<Reservation>,
     /// When it stopped answering.
     pub(crate) unresponsive_since: Option<Mono>,
     /// Whether it has been considered lost since its last response.
@@ -28,8 +35,15 @@ pub(crate) struct KnownHost {
 impl KnownHost {
     /// A host that has not been asked yet.
     pub(crate) fn new(info: HostInfo) -> Self {
-        let report = HostReport::default();
-        Self { info, report, unresponsive_since: None, was_lost: false, listed: false }
+        Self {
+            info,
+            mirror: HostMirror::default(),
+            report: HostReport::default(),
+            omitted: Vec::new(),
+            unresponsive_since: None,
+            was_lost: false,
+            listed: false,
+        }
     }
 }
 
@@ -50,14 +64,23 @@ pub(crate) struct Cache {
     pub(crate) durable: Option<DurableState>,
     /// Whether this scheduler has saved a state. Earlier leaders cannot save theirs any more.
     pub(crate) has_saved: bool,
-    /// The last view of the cluster, with the changes reported since. Standby schedulers have one too.
+    /// Standby schedulers update it too.
+    pub(crate) controller: ControllerMirror,
+    /// The last round's view with the changes that it has reported, until the controller is read again.
     pub(crate) last_view: Option<View>,
-    /// After a slow read of the whole cluster has failed, until when further reads can have a short timeout.
-    pub(crate) short_reads_until: Option<Mono>,
+    /// The apps that have changed, or that the last round left unsettled.
+    pub(crate) due: Scope,
+    /// Further apps for the next round.
+    pub(crate) revisits: BTreeSet<AppId>,
+    /// The hosts of the last round, and whether they responded.
+    pub(crate) planned_hosts: Vec<(HostInfo, bool)>,
     pub(crate) hosts: BTreeMap<HostId, KnownHost>,
     /// The last state reported to the controller for each job that hosts list.
     pub(crate) reported: BTreeMap<JobId, JobState>,
     pub(crate) retries: Vec<Retry>,
+    pub(crate) sent: crate::round::SentPolicies,
+    /// Exited jobs that got their retry, and whose exit may have to be recorded again.
+    pub(crate) retried: BTreeSet<JobId>,
     pub(crate) refusals: Vec<RefusalHistory>,
     /// The process types whose unhealthy jobs are restarted.
     pub(crate) healers: BTreeMap<(FormationKey, ProcessName), Healer>,
@@ -101,19 +124,34 @@ impl Cache {
     /// Whether its host lists a job.
     pub(crate) fn lists(&self, job: &JobId) -> bool {
         let host = job.host_part().parse().ok().and_then(|host: HostId| self.hosts.get(&host));
-        host.is_some_and(|host| host.report.jobs.iter().any(|active| active.job.id == *job))
+        let mut jobs = host.into_iter().flat_map(|host| &host.report.jobs);
+        jobs.any(|active| active.job.id == *job || crate::lineage::current_id(active) == job)
     }
 
-    /// Whether a read of the whole cluster has a short timeout. It needs one only while a host is unresponsive.
-    pub(crate) fn has_short_reads(&self, now: Mono) -> bool {
-        self.short_reads_until.is_some_and(|until| now < until)
-            && self.hosts.values().any(|host| host.unresponsive_since.is_some())
+    /// Makes the next round cover an app.
+    pub(crate) fn revisit(&mut self, app: &AppId) {
+        self.revisits.insert(app.clone());
     }
 
-    /// The jobs that hosts list.
+    /// Limits the hosts' reports to the apps of a round.
+    pub(crate) fn select_jobs(&mut self, scope: &Scope) {
+        for host in self.hosts.values_mut() {
+            (host.report.jobs, host.omitted) = host.mirror.select(scope);
+        }
+    }
+
+    /// All that is known of the controller's state, if it was ever read.
+    pub(crate) fn take_complete_view(&mut self) -> Option<View> {
+        self.controller.full_read_at?;
+        let mut view = self.last_view.take().unwrap_or_else(View::empty);
+        view.widen(&self.controller, Scope::All);
+        Some(view)
+    }
+
+    /// The jobs that hosts list, and the successors that these await.
     pub(crate) fn listed_jobs(&self) -> BTreeSet<&JobId> {
         let jobs = self.hosts.values().flat_map(|host| &host.report.jobs);
-        jobs.map(|active| &active.job.id).collect()
+        jobs.flat_map(|active| [&active.job.id, crate::lineage::current_id(active)]).collect()
     }
 
     /// Notes a refusal. The pause grows with each repetition.

@@ -6,11 +6,13 @@ use std::future::Future;
 use std::time::Duration;
 
 use controller_api::{
-    ClaimedVolumes, DatabaseCluster, ExpandedFormation, Job, ScaleRequest, Volume, VolumeClaim,
+    ClaimedVolumes, DatabaseCluster, ExpandedFormation, Job, ScaleRequest, SchedulerChange, Volume,
+    VolumeClaim,
 };
-use host_api::{ActiveJob, VolumeInfo};
+use host_api::{ActiveJob, ChangedJobs, VolumeInfo};
+use host_job::Activity;
 use kit_ids::{AppId, HostId, JobId, ReleaseId, VolumeId};
-use placement::{Activity, FormationKey, Reservation};
+use placement::{FormationKey, Reservation};
 
 /// A call failed. The next round tries again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -45,6 +47,8 @@ pub(crate) struct DurableState {
     pub(crate) index: u64,
     pub(crate) hosts: BTreeMap<HostId, SavedHost>,
     pub(crate) orders: BTreeMap<JobId, SavedOrder>,
+    /// A host that finds its token here after a boot restarts its jobs.
+    pub(crate) restart_tokens: BTreeMap<HostId, String>,
 }
 
 /// A saved job that the controller has not recorded yet.
@@ -70,6 +74,19 @@ pub(crate) struct SavedHost {
 pub(crate) struct HostReport {
     pub(crate) capacity: Reservation,
     pub(crate) jobs: Vec<ActiveJob>,
+}
+
+/// Complete lists in the form of changes, for a controller without cursors.
+pub(crate) fn complete_changes(
+    formations: Vec<ExpandedFormation>,
+    jobs: Vec<Job>,
+    volumes: Vec<Volume>,
+) -> Vec<SchedulerChange> {
+    let mut changes = vec![SchedulerChange::Scope(controller_api::ChangeScope::default())];
+    changes.extend(formations.into_iter().map(Box::new).map(SchedulerChange::Formation));
+    changes.extend(jobs.into_iter().map(Box::new).map(SchedulerChange::Job));
+    changes.extend(volumes.into_iter().map(Box::new).map(SchedulerChange::Volume));
+    changes
 }
 
 /// The requests of jobs, over all routers.
@@ -107,10 +124,12 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     fn acquire_token(&self) -> impl Future<Output = Result<bool, Unavailable>> + Send;
     /// A new id for a job or a volume.
     fn fresh_name(&self) -> uuid::Uuid;
-    /// Formations that want at least one job.
-    fn formations(
+    /// The active formations, active jobs and volumes of the apps that have changed since a cursor, or of all apps.
+    fn changes(
         &self,
-    ) -> impl Future<Output = Result<Vec<ExpandedFormation>, Unavailable>> + Send;
+        since: &str,
+        all: bool,
+    ) -> impl Future<Output = Result<Vec<SchedulerChange>, Unavailable>> + Send;
     /// A formation that is not among the active ones.
     fn formation(
         &self,
@@ -118,12 +137,10 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Lookup, Unavailable>> + Send;
     /// Whether the controller has an app.
     fn has_app(&self, app: &AppId) -> impl Future<Output = Result<bool, Unavailable>> + Send;
-    /// Jobs that have not ended according to the controller.
-    fn recorded(&self) -> impl Future<Output = Result<Vec<Job>, Unavailable>> + Send;
     /// Records a job's state in the controller. Returns the job's name, which is empty with an older controller.
     fn record(&self, job: &Job) -> impl Future<Output = Result<String, Unavailable>> + Send;
-    /// The volumes of all formations' jobs.
-    fn volumes(&self) -> impl Future<Output = Result<Vec<Volume>, Unavailable>> + Send;
+    /// Stores all of these records in order, or none. An older controller stores none.
+    fn record_all(&self, jobs: &[Job]) -> impl Future<Output = Result<(), Unavailable>> + Send;
     fn record_volume(
         &self,
         volume: &Volume,
@@ -153,11 +170,12 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     /// discoverd, and fails if another scheduler has saved in the meantime.
     fn save(&self, durable: &DurableState)
     -> impl Future<Output = Result<u64, Unavailable>> + Send;
-    /// Asks a host for its jobs and capacity.
-    fn host_report(
+    /// Queries a host's capacity, and the changes of its job list since a cursor.
+    fn host_changes(
         &self,
         host: &HostInfo,
-    ) -> impl Future<Output = Result<HostReport, Unavailable>> + Send;
+        since: &str,
+    ) -> impl Future<Output = Result<(Reservation, ChangedJobs), Unavailable>> + Send;
     /// The jobs that are registered in a service.
     fn answering(
         &self,
@@ -179,6 +197,20 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         job: &JobId,
         drain: Duration,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
+    /// Tells a host that this scheduler restarts unhealthy jobs, and gives it its restart token or takes it away.
+    /// Returns whether the host supports restart policies.
+    fn heartbeat(
+        &self,
+        host: &HostInfo,
+        token: Option<&str>,
+    ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
+    /// Sets or removes a job's restart policy. Returns false if the host will never restart the job.
+    fn set_restart_policy(
+        &self,
+        host: &HostInfo,
+        job: &JobId,
+        policy: Option<&host_api::RestartPolicy>,
+    ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
     /// Creates a volume on a host, unless it exists. A host refuses one that its disk has no room for.
     fn make_volume(
         &self,

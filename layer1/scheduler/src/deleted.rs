@@ -30,7 +30,7 @@ pub(crate) async fn read_apps<C: Cluster>(
 ) -> Result<(), Unavailable> {
     let one_off = one_off_jobs(cache);
     cache.apps.retain(|app, _| one_off.contains_key(app));
-    if view.formations.is_empty() {
+    if !cache.controller.has_formations() {
         return Ok(());
     }
     let running: BTreeSet<AppId> = view.formations.keys().map(|key| key.app.clone()).collect();
@@ -71,7 +71,8 @@ impl<C: Cluster> Scheduler<C> {
     /// Stops one-off jobs whose app was deleted.
     pub(crate) async fn stop_orphaned_jobs(&self, view: &mut View) {
         for (host, id) in std::mem::take(&mut view.orphaned_jobs) {
-            let job = view.recorded.get(&id).filter(|job| job.state != Some(JobState::Stopping));
+            let job =
+                self.stored_record(view, &id).filter(|job| job.state != Some(JobState::Stopping));
             if let Some(job) = job {
                 tracing::info!(job = %id, "stopping job: its app was deleted");
                 let record = Job { state: Some(JobState::Stopping), ..job.clone() };

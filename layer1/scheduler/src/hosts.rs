@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use host_api::ChangedJobs;
 use kit_clock::Mono;
 use kit_ids::{HostId, JobId};
-use placement::{Host, HostState, Policy};
+use placement::{Host, HostState, Policy, Reservation};
 
 use crate::cache::{Cache, KnownHost};
-use crate::cluster::{
-    Cluster, DurableState, HostInfo, HostReport, SavedHost, SavedOrder, Unavailable,
-};
-use crate::records;
+use crate::cluster::{Cluster, DurableState, HostInfo, SavedHost, SavedOrder, Unavailable};
+use crate::scope::Scope;
 use crate::view::View;
+use crate::{lineage, records};
 
 /// How many hosts are asked at a time.
 const CONCURRENT_QUERIES: usize = 32;
@@ -27,15 +27,11 @@ const REGISTRATION_LEASE: Duration = Duration::from_secs(10);
 /// Timeout for a host that may be down, and for saving in discoverd.
 pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Finds hosts, asks all of them for their jobs, saves them, and removes those that are gone for good.
-///
-/// In a short read, all unresponsive hosts get the shorter timeout, because the normal one would take its whole time.
-pub(crate) async fn refresh<C: Cluster>(
+/// Finds hosts, and requests the changes of their job lists.
+pub(crate) async fn query<C: Cluster>(
     cluster: &C,
     cache: &mut Cache,
-    view: &View,
     policy: &Policy,
-    is_short_read: bool,
     now: Mono,
 ) -> Result<(), Unavailable> {
     let listed = cluster.hosts().await?;
@@ -43,12 +39,26 @@ pub(crate) async fn refresh<C: Cluster>(
         cache.durable = Some(cluster.durable_state().await?);
     }
     note_full_view(cache, policy, now);
-    merge_sources(cache, view, listed, now);
-    query_hosts(cluster, cache, is_short_read, now).await;
-    remove_lost(cache, view, policy, now);
+    merge_sources(cache, listed, now);
+    query_hosts(cluster, cache, now).await;
+    Ok(())
+}
+
+/// Follows [`query`]: selects the view's jobs, saves the hosts, and removes those that are gone for good.
+pub(crate) async fn settle<C: Cluster>(
+    cluster: &C,
+    cache: &mut Cache,
+    view: &View,
+    policy: &Policy,
+    now: Mono,
+) {
+    add_referenced(cache, view, now);
+    cache.select_jobs(&view.scope);
+    if view.is_complete() {
+        remove_lost(cache, view, policy, now);
+    }
     save(cluster, cache, view, policy, now).await;
     note_losses(cache, policy, now);
-    Ok(())
 }
 
 /// Notes which hosts are registered, for a scheduler that does not lead. If it becomes the leader, it knows
@@ -61,7 +71,7 @@ pub(crate) async fn observe<C: Cluster>(
 ) -> Result<(), Unavailable> {
     let listed = cluster.hosts().await?;
     note_full_view(cache, policy, now);
-    merge_sources(cache, &View::default(), listed, now);
+    merge_sources(cache, listed, now);
     for host in cache.hosts.values_mut().filter(|host| host.listed) {
         host.unresponsive_since = None;
     }
@@ -75,8 +85,9 @@ pub(crate) async fn query_registered<C: Cluster>(
     now: Mono,
 ) -> Result<(), Unavailable> {
     let listed = cluster.hosts().await?;
-    merge_sources(cache, &View::default(), listed, now);
-    query_hosts(cluster, cache, false, now).await;
+    merge_sources(cache, listed, now);
+    query_hosts(cluster, cache, now).await;
+    cache.select_jobs(&Scope::All);
     Ok(())
 }
 
@@ -85,7 +96,7 @@ pub(crate) fn planned_host(host: &KnownHost, cache: &Cache) -> Host {
     let state = match host.unresponsive_since {
         None if host.info.draining => HostState::Draining,
         None => HostState::Serving,
-        Some(since) if host.was_lost || has_left(host) => {
+        Some(since) if host.was_lost || has_left(host, cache) => {
             HostState::Left { since: unresponsive_since(since, cache) }
         }
         Some(since) => HostState::Unresponsive { since: unresponsive_since(since, cache) },
@@ -111,11 +122,19 @@ fn note_full_view(cache: &mut Cache, policy: &Policy, now: Mono) {
     cache.full_view.get_or_insert(now);
 }
 
-/// Combines the registered hosts, the saved ones, and those that only jobs or volumes refer to. A host whose
-/// registration ended since the last time counts as silent for as long as that takes, unless it answers.
-fn merge_sources(cache: &mut Cache, view: &View, listed: Vec<HostInfo>, now: Mono) {
-    let by_name =
-        |id: HostId| HostInfo { id, url: String::new(), tags: BTreeMap::new(), draining: false };
+/// Adds the hosts that only jobs or volumes refer to. Without an address they cannot respond.
+fn add_referenced(cache: &mut Cache, view: &View, now: Mono) {
+    for id in referenced(view) {
+        cache.hosts.entry(id.clone()).or_insert_with(|| {
+            let info = HostInfo { id, url: String::new(), tags: BTreeMap::new(), draining: false };
+            KnownHost { unresponsive_since: Some(now), ..KnownHost::new(info) }
+        });
+    }
+}
+
+/// Combines the registered hosts and the saved ones. A host whose registration ended since the last time counts as
+/// silent for as long as that takes, unless it answers.
+fn merge_sources(cache: &mut Cache, listed: Vec<HostInfo>, now: Mono) {
     let saved = cache.durable.iter().flat_map(|durable| &durable.hosts);
     let saved = saved.map(|(id, host)| HostInfo {
         id: id.clone(),
@@ -123,8 +142,7 @@ fn merge_sources(cache: &mut Cache, view: &View, listed: Vec<HostInfo>, now: Mon
         tags: host.tags.clone(),
         draining: host.draining,
     });
-    let referenced = referenced(view).into_iter().map(by_name);
-    for info in saved.chain(referenced).collect::<Vec<_>>() {
+    for info in saved.collect::<Vec<_>>() {
         cache.hosts.entry(info.id.clone()).or_insert_with(|| KnownHost::new(info));
     }
     let mut before = BTreeSet::new();
@@ -145,22 +163,23 @@ fn merge_sources(cache: &mut Cache, view: &View, listed: Vec<HostInfo>, now: Mon
 }
 
 /// Asks all hosts, including those that are not registered at the moment.
-async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, is_short_read: bool, now: Mono) {
-    let hosts = cache.hosts.values().map(|host| {
-        let is_suspect = is_short_read && host.unresponsive_since.is_some();
-        (host.info.clone(), is_suspect || may_be_down(host, now))
-    });
+async fn query_hosts<C: Cluster>(cluster: &C, cache: &mut Cache, now: Mono) {
+    let hosts = cache.hosts.values();
+    let hosts = hosts.map(|it| (it.info.clone(), it.mirror.cursor.clone(), may_be_down(it, now)));
     let mut answers = futures_util::stream::iter(hosts.collect::<Vec<_>>())
-        .map(|(info, may_be_down)| async move {
-            let answer = query_host(cluster, &info, may_be_down).await;
+        .map(|(info, cursor, may_be_down)| async move {
+            let answer = query_host(cluster, &info, &cursor, may_be_down).await;
             (info.id, answer)
         })
         .buffer_unordered(CONCURRENT_QUERIES);
     while let Some((id, answer)) = answers.next().await {
         let Some(host) = cache.hosts.get_mut(&id) else { continue };
         match answer {
-            Ok(answer) => {
-                (host.report, host.unresponsive_since, host.was_lost) = (answer, None, false)
+            Ok((capacity, changes)) => {
+                host.report.capacity = capacity;
+                host.unresponsive_since = None;
+                host.was_lost = false;
+                cache.due.merge(host.mirror.apply(changes));
             }
             Err(error) => {
                 if host.unresponsive_since.is_none() {
@@ -183,12 +202,14 @@ fn may_be_down(host: &KnownHost, now: Mono) -> bool {
 async fn query_host<C: Cluster>(
     cluster: &C,
     info: &HostInfo,
+    cursor: &str,
     may_be_down: bool,
-) -> Result<HostReport, Unavailable> {
+) -> Result<(Reservation, ChangedJobs), Unavailable> {
+    let request = cluster.host_changes(info, cursor);
     if !may_be_down {
-        return cluster.host_report(info).await;
+        return request.await;
     }
-    let answer = tokio::time::timeout(RETRY_TIMEOUT, cluster.host_report(info)).await;
+    let answer = tokio::time::timeout(RETRY_TIMEOUT, request).await;
     answer.unwrap_or_else(|_| Err(Unavailable("timed out".to_owned())))
 }
 
@@ -206,7 +227,10 @@ fn note_losses(cache: &mut Cache, policy: &Policy, now: Mono) {
 fn remove_lost(cache: &mut Cache, view: &View, policy: &Policy, now: Mono) {
     let referenced = referenced(view);
     let gone = |host: &KnownHost| {
-        is_lost(host, cache, policy, now) && !host.listed && !referenced.contains(&host.info.id)
+        let has_gone = has_shut_down(host) && host.unresponsive_since.is_some();
+        (has_gone || is_lost(host, cache, policy, now))
+            && !host.listed
+            && !referenced.contains(&host.info.id)
     };
     let gone: Vec<HostId> =
         cache.hosts.values().filter(|host| gone(host)).map(|host| host.info.id.clone()).collect();
@@ -236,10 +260,11 @@ async fn save<C: Cluster>(cluster: &C, cache: &mut Cache, view: &View, policy: &
     let orders = known.orders.iter().filter(|(id, _)| !listed(id));
     let orders: BTreeMap<JobId, SavedOrder> =
         orders.map(|(id, order)| (id.clone(), order.clone())).collect();
-    if known.hosts == hosts && known.orders == orders && !has_unresponsive && cache.has_saved {
+    let restart_tokens = valid_tokens(cache, view, policy, now);
+    let durable = DurableState { index: known.index, hosts, orders, restart_tokens };
+    if *known == durable && !has_unresponsive && cache.has_saved {
         return;
     }
-    let durable = DurableState { index: known.index, hosts, orders };
     if write_durable_state(cluster, cache, durable).await.is_err() {
         // This scheduler may be cut off, so no host becomes lost.
         cache.full_view = Some(now);
@@ -278,9 +303,35 @@ fn referenced(view: &View) -> BTreeSet<HostId> {
     of_jobs.chain(volumes.filter_map(|volume| volume.host_id.clone())).collect()
 }
 
-/// Whether a host announced its shutdown and is deregistered. Its jobs are replaced at once.
-fn has_left(host: &KnownHost) -> bool {
+/// Whether a host announced its shutdown and is deregistered.
+fn has_shut_down(host: &KnownHost) -> bool {
     host.info.draining && !host.listed
+}
+
+/// The jobs of a host that has shut down are replaced as soon as its restart token is revoked.
+fn has_left(host: &KnownHost, cache: &Cache) -> bool {
+    let is_revoked = |durable: &DurableState| !durable.restart_tokens.contains_key(&host.info.id);
+    has_shut_down(host) && cache.durable.as_ref().is_some_and(is_revoked)
+}
+
+/// The saved restart tokens that stay valid. An unresponsive host loses its token when its jobs are about to be
+/// replaced, or when it cannot be told to stop one.
+pub(crate) fn valid_tokens(
+    cache: &Cache,
+    view: &View,
+    policy: &Policy,
+    now: Mono,
+) -> BTreeMap<HostId, String> {
+    let is_revoked = |host: &KnownHost| {
+        host.unresponsive_since.is_some()
+            && (host.was_lost
+                || has_shut_down(host)
+                || is_lost(host, cache, policy, now)
+                || lineage::has_undelivered_stop(host, view, cache))
+    };
+    let saved = cache.durable.iter().flat_map(|durable| &durable.restart_tokens);
+    let valid = saved.filter(|(id, _)| cache.hosts.get(*id).is_some_and(|host| !is_revoked(host)));
+    valid.map(|(id, token)| (id.clone(), token.clone())).collect()
 }
 
 fn unresponsive_since(since: Mono, cache: &Cache) -> Mono {
@@ -289,5 +340,5 @@ fn unresponsive_since(since: Mono, cache: &Cache) -> Mono {
 
 fn is_lost(host: &KnownHost, cache: &Cache, policy: &Policy, now: Mono) -> bool {
     let Some(since) = host.unresponsive_since else { return false };
-    has_left(host) || now.since(unresponsive_since(since, cache)) >= policy.lost_after
+    has_left(host, cache) || now.since(unresponsive_since(since, cache)) >= policy.lost_after
 }

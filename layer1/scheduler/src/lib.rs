@@ -1,9 +1,9 @@
 //! Keeps running jobs equal to what the formations ask for.
 //!
 //! [`start`] runs one scheduler. All schedulers of a cluster are registered as the service
-//! `controller-scheduler`; its leader acts, the others stand by. The leader works in rounds: it reads
-//! formations, jobs and volumes from the controller and jobs from every host, lets `placement` make a plan,
-//! and carries the plan out. Events only start the next round sooner.
+//! `controller-scheduler`; its leader acts, the others stand by. The leader works in rounds: it requests
+//! the changes from the controller and from every host, lets `placement` make a plan for the apps that may need
+//! one, and carries the plan out. Events only start the next round sooner.
 //!
 //! *Invariant:* a job is recorded in the controller, with its id and host, before the host gets the order. If
 //! a scheduler dies at any moment, the next one finds the record and starts the job under the same id, so
@@ -20,10 +20,13 @@ mod cache;
 mod cluster;
 mod deleted;
 mod hosts;
+mod lineage;
 mod live;
+mod mirror;
 mod records;
 mod round;
 mod routers;
+mod scope;
 mod server;
 #[cfg(test)]
 mod simulation;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_api::{
-    Client, DatabaseCluster, ExpandedFormation, Job, ScaleRequest, SchedulerTurn, Volume,
+    Client, DatabaseCluster, Job, ScaleRequest, SchedulerChange, SchedulerTurn, Volume,
 };
 use discoverd_api::ServiceMeta;
-use host_api::{ActiveJob, HostClient, VolumeInfo};
+use host_api::{ChangedJobs, HostClient, VolumeInfo};
 use kit_http::{ClientError, ErrorCode};
 use kit_ids::{AppId, HostId, JobId, VolumeId};
 use kit_tasks::Tasks;
@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use placement::{FormationKey, Reservation};
 
 use crate::cluster::{
-    Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, SavedHost, SavedOrder, Traffic,
-    Unavailable, VolumeCreation,
+    Cluster, DurableState, HostInfo, Lookup, NotAdded, SavedHost, SavedOrder, Traffic, Unavailable,
+    VolumeCreation, complete_changes,
 };
 use crate::routers::Routers;
 
@@ -72,6 +72,8 @@ struct StoredMetadata {
     hosts: BTreeMap<HostId, SavedHost>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     orders: BTreeMap<JobId, SavedOrder>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    restart_tokens: BTreeMap<HostId, String>,
 }
 
 impl Live {
@@ -87,6 +89,22 @@ impl Live {
 
     fn token(&self) -> FencingToken {
         *self.token.lock()
+    }
+
+    fn current_token(&self) -> Result<Option<SchedulerTurn>, Unavailable> {
+        match self.token() {
+            FencingToken::Current(token) => Ok(token),
+            FencingToken::Outdated => Err(superseded()),
+        }
+    }
+
+    /// Gives up the token if it is the reason why a record was refused.
+    fn note_refusal(&self, error: ClientError) -> Unavailable {
+        if error.api_code() != Some(ErrorCode::PreconditionFailed) {
+            return unavailable(error);
+        }
+        self.set_token(FencingToken::Outdated);
+        superseded()
     }
 
     /// The client for a host. It is reused, so that connections are too.
@@ -122,8 +140,16 @@ impl Cluster for Live {
         uuid::Uuid::new_v4()
     }
 
-    async fn formations(&self) -> Result<Vec<ExpandedFormation>, Unavailable> {
-        self.controller.resolved_formations().await.map_err(unavailable)
+    async fn changes(&self, since: &str, all: bool) -> Result<Vec<SchedulerChange>, Unavailable> {
+        match self.controller.scheduler_changes(since, all).await {
+            Err(error) if is_missing(&error) => {}
+            changes => return changes.map_err(unavailable),
+        }
+        let jobs = self.controller.active_jobs().await.map_err(unavailable)?;
+        let formations = self.controller.resolved_formations().await.map_err(unavailable)?;
+        // A restore replaces volumes in the transaction that starts their jobs, so they are read after the formations.
+        let volumes = self.controller.volumes().await.map_err(unavailable)?;
+        Ok(complete_changes(formations, jobs, volumes))
     }
 
     async fn formation(&self, key: &FormationKey) -> Result<Lookup, Unavailable> {
@@ -143,25 +169,16 @@ impl Cluster for Live {
         }
     }
 
-    async fn recorded(&self) -> Result<Vec<Job>, Unavailable> {
-        self.controller.active_jobs().await.map_err(unavailable)
-    }
-
     async fn record(&self, job: &Job) -> Result<String, Unavailable> {
-        let superseded = || Unavailable("another scheduler is the leader".to_owned());
-        let FencingToken::Current(token) = self.token() else { return Err(superseded()) };
-        match self.controller.put_job_in_turn(job, token).await {
-            Ok(recorded) => Ok(recorded.name),
-            Err(error) if error.api_code() == Some(ErrorCode::PreconditionFailed) => {
-                self.set_token(FencingToken::Outdated);
-                Err(superseded())
-            }
-            Err(error) => Err(unavailable(error)),
-        }
+        let recorded = self.controller.put_job_in_turn(job, self.current_token()?).await;
+        recorded.map(|job| job.name).map_err(|error| self.note_refusal(error))
     }
 
-    async fn volumes(&self) -> Result<Vec<Volume>, Unavailable> {
-        self.controller.volumes().await.map_err(unavailable)
+    async fn record_all(&self, jobs: &[Job]) -> Result<(), Unavailable> {
+        let too_old = || Unavailable("the controller does not support batches".to_owned());
+        let token = self.current_token()?.ok_or_else(too_old)?;
+        let recorded = self.controller.put_jobs_in_turn(jobs, token).await;
+        recorded.map(drop).map_err(|error| self.note_refusal(error))
     }
 
     async fn record_volume(&self, volume: &Volume) -> Result<(), Unavailable> {
@@ -217,23 +234,28 @@ impl Cluster for Live {
         let known = meta.parse::<Option<StoredMetadata>>();
         let known =
             known.map_err(|error| Unavailable(format!("cannot read the saved hosts: {error}")))?;
-        let StoredMetadata { hosts, orders } = known.unwrap_or_default();
-        Ok(DurableState { index: meta.index, hosts, orders })
+        let StoredMetadata { hosts, orders, restart_tokens } = known.unwrap_or_default();
+        Ok(DurableState { index: meta.index, hosts, orders, restart_tokens })
     }
 
     async fn save(&self, durable: &DurableState) -> Result<u64, Unavailable> {
-        let meta = StoredMetadata { hosts: durable.hosts.clone(), orders: durable.orders.clone() };
+        let DurableState { hosts, orders, restart_tokens, .. } = durable.clone();
+        let meta = StoredMetadata { hosts, orders, restart_tokens };
         let meta = ServiceMeta::replace(durable.index, &meta);
         let meta = meta.map_err(|error| Unavailable(error.to_string()))?;
         let written = self.discoverd.set_meta(SERVICE, &meta).await;
         written.map(|written| written.index).map_err(|error| Unavailable(error.to_string()))
     }
 
-    async fn host_report(&self, host: &HostInfo) -> Result<HostReport, Unavailable> {
+    async fn host_changes(
+        &self,
+        host: &HostInfo,
+        since: &str,
+    ) -> Result<(Reservation, ChangedJobs), Unavailable> {
         if host.url.is_empty() {
             return Err(Unavailable("its address is not known".to_owned()));
         }
-        host_report(&self.host(host)?, &host.id).await
+        host_changes(&self.host(host)?, &host.id, since).await
     }
 
     async fn answering(&self, service: &str) -> Result<BTreeSet<JobId>, Unavailable> {
@@ -295,6 +317,30 @@ impl Cluster for Live {
         Ok(())
     }
 
+    async fn heartbeat(&self, host: &HostInfo, token: Option<&str>) -> Result<bool, Unavailable> {
+        let token = token.map(|value| host_api::RestartToken {
+            service: SERVICE.to_owned(),
+            key: format!("/restart_tokens/{}", host.id),
+            value: value.to_owned(),
+        });
+        match self.host(host)?.scheduler_heartbeat(&host_api::SchedulerHeartbeat { token }).await {
+            Err(error) if is_missing(&error) => Ok(false),
+            sent => sent.map(|()| true).map_err(unavailable),
+        }
+    }
+
+    async fn set_restart_policy(
+        &self,
+        host: &HostInfo,
+        job: &JobId,
+        policy: Option<&host_api::RestartPolicy>,
+    ) -> Result<bool, Unavailable> {
+        match self.host(host)?.set_restart_policy(job, policy).await {
+            Err(error) if error.api_code() == Some(ErrorCode::Conflict) => Ok(false),
+            set => set.map(|()| true).map_err(unavailable),
+        }
+    }
+
     async fn make_volume(
         &self,
         host: &HostInfo,
@@ -351,20 +397,27 @@ pub(crate) async fn add_job(client: &HostClient, job: &host_api::Job) -> Result<
 }
 
 /// Queries a host's jobs and capacity. Another host may have its address by now.
-pub(crate) async fn host_report(
+pub(crate) async fn host_changes(
     client: &HostClient,
     id: &HostId,
-) -> Result<HostReport, Unavailable> {
+    since: &str,
+) -> Result<(Reservation, ChangedJobs), Unavailable> {
     let status = client.status().await.map_err(unavailable)?;
     if status.id != *id {
         return Err(Unavailable(format!("the host at its address has the ID {}", status.id)));
     }
-    let jobs: Vec<ActiveJob> = client.jobs().await.map_err(unavailable)?.into_values().collect();
+    let changes = match client.changed_jobs(since).await {
+        Err(error) if is_missing(&error) => {
+            let jobs = client.jobs().await.map_err(unavailable)?.into_values().collect();
+            ChangedJobs { is_complete: true, jobs, ..ChangedJobs::default() }
+        }
+        changes => changes.map_err(unavailable)?,
+    };
     let capacity = status.resources.map_or(UNKNOWN_CAPACITY, |resources| Reservation {
         memory: Bytes(resources.memory.total),
         cpu: Millicpu(resources.cpu.total),
     });
-    Ok(HostReport { capacity, jobs })
+    Ok((capacity, changes))
 }
 
 /// Reads a host's id, tags and shutdown mark from its instance.
@@ -378,6 +431,10 @@ fn host_info(instance: &discoverd_api::Instance) -> Option<HostInfo> {
         tags: tags.collect(),
         draining: instance.meta.get("shutdown").is_some_and(|value| value == "true"),
     })
+}
+
+fn superseded() -> Unavailable {
+    Unavailable("another scheduler is the leader".to_owned())
 }
 
 fn is_missing(error: &ClientError) -> bool {

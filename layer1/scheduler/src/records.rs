@@ -87,10 +87,17 @@ pub(crate) fn record_of(
         exit_status: active.exit_status,
         // discoverd may report a job as up before its host withdraws the reason why it was not.
         host_error: unhealthy.or_else(|| active.error.clone()).filter(|_| state != JobState::Up),
+        restarts: active.job.restart.map_or(base.restarts, |policy| restart_count(policy.restarts)),
+        run_at: None,
         created_at: None,
         updated_at: None,
         ..base
     })
+}
+
+/// A restart count as it is recorded.
+pub(crate) fn restart_count(restarts: u32) -> Option<i32> {
+    i32::try_from(restarts).ok().filter(|restarts| *restarts > 0)
 }
 
 /// The record of a job that is about to be ordered.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use kit_backoff::Backoff;
 use kit_ids::JobId;
 use kit_tasks::Tasks;
-use placement::Activity;
+use host_job::Activity;
 use router_api::{Backend, Event, JobLoad};
 use tokio::sync::watch;
 

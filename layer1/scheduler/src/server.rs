@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use controller_api::{Client, EventFilter, EventType, EventsFrom};
 use discoverd_api::{Servers, ServiceConfig};
-use futures_util::FutureExt as _;
 use kit_backoff::Backoff;
 use kit_clock::{Clock as _, Mono, SystemClock};
 use kit_http::{ClientError, Status};
@@ -22,21 +21,16 @@ use crate::cluster::{Cluster as _, HostInfo, Unavailable};
 use crate::live::{Live, SERVICE};
 use crate::round::Scheduler;
 
-/// Changed formations queued for the next round. If the queue is full nothing is lost, because a round reads
-/// all formations.
+/// Scaled formations queued for the next round. A full queue loses none that has or wants jobs.
 const MAX_WAITING: usize = 256;
-/// Pause between rounds without any event.
-const RESYNC: Duration = Duration::from_secs(10);
-/// Longest time from the start of a round to the start of the next. After 15 s, the time until a host is lost restarts.
-const MAX_INTERVAL: Duration = Duration::from_millis(12_500);
+/// Longest pause between rounds. After 15 s without a check of the hosts, the time until one is lost restarts.
+const IDLE_PAUSE: Duration = Duration::from_secs(10);
 /// Pause between rounds while jobs start.
 const STARTING_PAUSE: Duration = Duration::from_millis(250);
 /// Pause between rounds while a host does not answer and is not lost yet.
 const UNRESPONSIVE_PAUSE: Duration = Duration::from_secs(2);
 /// Pause between two looks of a standby scheduler at the cluster.
 const STANDBY_PAUSE: Duration = Duration::from_secs(4);
-/// How long a standby scheduler does not read the controller again without an event.
-const STANDBY_RESYNC: Duration = Duration::from_secs(30);
 /// Events within this time start one round.
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
@@ -210,7 +204,6 @@ async fn follow_formations(
             while let Some(Ok(event)) = stream.next_event().await {
                 let reported: controller_api::ScaleRequest = event.data_as().unwrap_or_default();
                 if let (Some(app), Some(release)) = (event.app.clone(), reported.release) {
-                    // If the queue is full nothing is lost: the next round reads all formations.
                     let _ = changed.try_send(FormationKey { app, release });
                 }
                 wake.notify_one();
@@ -255,7 +248,7 @@ async fn follow_host(live: Arc<Live>, info: HostInfo, wake: Arc<Notify>) {
 }
 
 fn backoff() -> Backoff {
-    Backoff::new(Duration::from_millis(100), Duration::from_secs(10), rand::random())
+    Backoff::new(Duration::from_millis(100), IDLE_PAUSE, rand::random())
 }
 
 async fn rounds(
@@ -275,7 +268,7 @@ async fn rounds(
         }
         if !leads {
             tokio::select! {
-                () = stand_by(&mut scheduler, &clock, &wake) => {}
+                () = stand_by(&mut scheduler, &clock) => {}
                 () = leadership_changes(&mut leading, true) => {}
             }
             continue;
@@ -283,7 +276,6 @@ async fn rounds(
         while let Ok(key) = changes.try_recv() {
             scheduler.watch(key);
         }
-        let started = Instant::now();
         let round = tokio::select! {
             round = scheduler.round(clock.mono(), clock.wall()) => round,
             // A scheduler that loses the leadership stops at once. The next leader finishes the recorded
@@ -308,15 +300,9 @@ async fn rounds(
                 if scheduler.has_unresponsive_hosts() { wait.min(UNRESPONSIVE_PAUSE) } else { wait }
             }
         };
-        let wait = wait.min(longest_pause(started.elapsed()));
         let _ = tokio::time::timeout(wait, wake.notified()).await;
         tokio::time::sleep(DEBOUNCE).await;
     }
-}
-
-/// The longest pause after a round of this duration. Even a very slow round gets one, to relieve the controller.
-fn longest_pause(round: Duration) -> Duration {
-    MAX_INTERVAL.saturating_sub(round).max(UNRESPONSIVE_PAUSE)
 }
 
 /// Logs an error once, however often it repeats.
@@ -330,15 +316,12 @@ fn note_failure(report: &Shared<Report>, error: &Unavailable, now: Instant) {
     report.last_error = Some(text);
 }
 
-/// Follows the cluster while another scheduler leads. The controller is read after events and now and then.
-async fn stand_by(scheduler: &mut Scheduler<Live>, clock: &SystemClock, wake: &Notify) {
-    let mut read_at = None;
+/// Follows the cluster while another scheduler leads.
+async fn stand_by(scheduler: &mut Scheduler<Live>, clock: &SystemClock) {
     loop {
         scheduler.observe_hosts(clock.mono()).await;
-        let was_woken = wake.notified().now_or_never().is_some();
-        let is_due = read_at.is_none_or(|at: Instant| at.elapsed() >= STANDBY_RESYNC);
-        if was_woken || is_due {
-            read_at = scheduler.read_for_standby().await.then(Instant::now);
+        if let Err(error) = scheduler.read_for_standby(clock.mono()).await {
+            tracing::debug!(%error, "cannot read from the controller, retrying");
         }
         tokio::time::sleep(STANDBY_PAUSE).await;
     }
@@ -367,24 +350,18 @@ fn note(report: &Shared<Report>, plan: &Plan) {
     report.unplaced = unplaced.chain(protected).collect();
 }
 
-/// Short after a change or when something is due, else the resync interval with jitter.
+/// Short after a change or when something is due, else the idle pause with jitter.
 fn until_next(plan: &Plan, now: Mono) -> Duration {
     if !plan.steps.is_empty() {
         return Duration::from_millis(500);
     }
-    let resync = RESYNC.mul_f64(rand::random_range(0.75..1.25));
-    plan.next_due().map_or(resync, |due| now.until(due).min(resync))
+    let idle = IDLE_PAUSE.mul_f64(rand::random_range(0.9..1.0));
+    plan.next_due().map_or(idle, |due| now.until(due).min(idle))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_slow_round_shortens_the_following_pause() {
-        let pause = |round| longest_pause(Duration::from_secs(round)).as_millis();
-        assert_eq!([0, 5, 10, 60].map(pause), [12_500, 7_500, 2_500, 2_000]);
-    }
 
     #[tokio::test]
     async fn it_is_unhealthy_while_its_rounds_keep_failing() {

@@ -1,13 +1,19 @@
 //! The scheduler against a simulated cluster: requests and answers get lost, jobs crash, and the scheduler
 //! dies between any two of its calls. All randomness comes from a seed, including the ids of new jobs. A
-//! failure prints the seed, and `SEED=159 cargo test -p scheduler whatever` repeats the run.
+//! failure prints the seed, and `SEED=159 cargo test -p scheduler simulation` repeats the run.
 
 mod contention;
+mod daemon;
 mod data;
+mod feeds;
 mod handle;
 mod healing;
 mod hosts;
+mod invariants;
+mod random_faults;
+mod restarts;
 mod slow_peers;
+mod views;
 mod world;
 
 use controller_api::{JobState, RestartStep, ScaleRequest};
@@ -17,6 +23,10 @@ use handle::Simulated;
 
 /// The number of runs with random faults.
 const SEEDS: u64 = 150;
+
+fn number_from_env(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|number| number.parse().expect("a number"))
+}
 
 #[tokio::test]
 async fn three_are_started_and_the_request_is_fulfilled() {
@@ -37,10 +47,7 @@ async fn three_are_started_and_the_request_is_fulfilled() {
 
 #[tokio::test]
 async fn after_any_failure_three_jobs_run_and_never_four() {
-    let only = std::env::var("SEED").ok().map(|seed| seed.parse().expect("SEED is a number"));
-    let seeds =
-        std::env::var("SEEDS").map_or(SEEDS, |count| count.parse().expect("SEEDS is a number"));
-    for seed in only.map_or(0..seeds, |seed| seed..seed + 1) {
+    for seed in number_from_env("SEED").map_or(0..SEEDS, |seed| seed..seed + 1) {
         never_more_than_wanted(seed).await;
     }
 }
@@ -68,6 +75,10 @@ async fn never_more_than_wanted(seed: u64) {
         let mut world = cluster.world();
         (world.faults, world.stops_slowly, world.scale_changes) =
             (seed % 15, seed % 2 == 1, seed % 3 == 1);
+        world.feeds.is_legacy = seed % 5 == 4;
+        for host in world.hosts.values_mut().take(seed as usize % 4) {
+            host.daemon.is_legacy = true;
+        }
     }
     for _ in 0..6 {
         let calls = {

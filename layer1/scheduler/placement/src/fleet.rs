@@ -69,7 +69,13 @@ impl<'a> Fleet<'a> {
             .collect();
         let numbers =
             entries.iter().enumerate().map(|(number, entry)| (entry.id, number)).collect();
-        Self { entries, numbers, order: None }
+        let mut fleet = Self { entries, numbers, order: None };
+        for entry in &mut fleet.entries {
+            for reservation in snapshot.omitted.get(entry.id).into_iter().flatten() {
+                entry.add(*reservation);
+            }
+        }
+        fleet
     }
 
     /// When the next unresponsive host counts as lost.

@@ -19,7 +19,6 @@
 mod databases;
 mod demand;
 mod fleet;
-mod healing;
 mod job_index;
 mod plan;
 mod planner;
@@ -31,13 +30,12 @@ mod surplus;
 mod volumes;
 
 pub use databases::{Database, VolumeRole, databases_to_read};
-pub use healing::{Activity, Healer, HealingRule, Health};
 pub use plan::{
     Plan, ProtectedJobs, Start, StartReason, Step, Stop, StopReason, Unplaced, UnplacedReason,
     VolumeUse,
 };
 pub use planner::plan;
-pub use policy::Policy;
+pub use policy::{Policy, is_due_to_move};
 pub use single::{Candidate, choose};
 pub use snapshot::{
     Formation, FormationKey, Host, HostState, Job, JobState, Process, ProcessName, Refusal,

@@ -126,6 +126,8 @@ pub enum StopReason {
     DataWanted,
     /// A user has restarted it.
     Restart,
+    /// It keeps exiting on its host, and another host can take it.
+    KeepsFailing,
 }
 
 impl fmt::Display for StopReason {
@@ -136,6 +138,7 @@ impl fmt::Display for StopReason {
             Self::TagsChanged => "its host no longer has the tags",
             Self::DataWanted => "a job of the next release needs its volume",
             Self::Restart => "it is being restarted",
+            Self::KeepsFailing => "it keeps failing on its host",
         })
     }
 }

@@ -7,6 +7,7 @@ use kit_clock::{Mono, Wall};
 use kit_ids::{AppId, HostId, JobId};
 
 mod data;
+mod failing;
 mod reasons;
 mod replicas;
 mod shared;
@@ -178,6 +179,7 @@ impl<'a> Planner<'a> {
             if demand.process.replicated && wanted > 0 && stopping.is_empty() {
                 self.start_displaced_server(demand);
             }
+            self.move_failing(demand, &jobs);
             return;
         }
         let (mut leaving, mut staying): (Vec<_>, Vec<_>) = jobs.into_iter().partition(leaves);
@@ -274,6 +276,7 @@ impl<'a> Planner<'a> {
                 same_type.entry(host).or_insert(1);
             }
         }
+        self.avoid_failing_hosts(retries.iter().copied().take(missing), &mut same_type);
         let mut ranking = self.ranking(demand, &same_type, pending_starts.len());
         for (at, pending_start) in pending_starts.iter().enumerate() {
             let Some(number) = ranking.take(&mut self.fleet) else {

@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use kit_clock::Mono;
 
+/// How often a job without volumes is restarted on one host before it moves to another.
+const RESTARTS_PER_HOST: u32 = 5;
+
 /// Settings that an operator may change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Policy {
@@ -21,23 +24,22 @@ impl Default for Policy {
         Self {
             lost_after: Duration::from_secs(60),
             stand_in_after: Duration::from_secs(300),
-            stable_after: Duration::from_secs(300),
+            stable_after: host_job::STABLE_AFTER,
         }
     }
 }
 
 impl Policy {
-    /// The restart count of the job that replaces one that ended, and when it may start: at once for the
-    /// first five restarts, after 10 s for the next ten, after 30 s from then on.
+    /// The restart count of the job that replaces one that exited, and when it may start. Hosts use the same back-off.
     pub fn retry(&self, restarts: u32, ran_for: Duration, now: Mono) -> (u32, Mono) {
-        let so_far = if ran_for >= self.stable_after { 0 } else { restarts };
-        let delay = match so_far {
-            0..5 => Duration::ZERO,
-            5..15 => Duration::from_secs(10),
-            _ => Duration::from_secs(30),
-        };
-        (so_far.saturating_add(1), now + delay)
+        let next = host_job::backoff(restarts, ran_for, self.stable_after);
+        (next.restarts, now + next.delay)
     }
+}
+
+/// Whether the job with this restart count should start on another host than its predecessor: its host may be the cause.
+pub fn is_due_to_move(restarts: u32) -> bool {
+    restarts > RESTARTS_PER_HOST && restarts % RESTARTS_PER_HOST == 1
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The planner's input: the state of the cluster at one moment.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use kit_clock::{Mono, Wall};
@@ -16,6 +16,8 @@ pub struct Snapshot {
     pub formations: BTreeMap<FormationKey, Formation>,
     /// All jobs that run or were ordered. One-off jobs are included, because they use memory too.
     pub jobs: Vec<Job>,
+    /// The reservations of further jobs, whose apps are left out of this snapshot.
+    pub omitted: BTreeMap<HostId, Vec<Reservation>>,
     /// Volumes with data of formation jobs.
     pub volumes: BTreeMap<VolumeId, Volume>,
     /// The replicated databases that [`databases_to_read`](crate::databases_to_read) names. While one is missing, it
@@ -23,6 +25,8 @@ pub struct Snapshot {
     pub databases: BTreeMap<(AppId, ProcessName), crate::Database>,
     /// Ended jobs whose replacement has not been started.
     pub retries: Vec<Retry>,
+    /// Jobs that their hosts are about to restart, and that are [due to move](crate::is_due_to_move).
+    pub failing: BTreeSet<JobId>,
     /// Hosts that refused a job, and until when they are not asked again.
     pub refusals: Vec<Refusal>,
     /// The open requests of healthy jobs. When a count falls, the jobs that are missing here are stopped first, and

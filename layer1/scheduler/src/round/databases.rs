@@ -8,7 +8,7 @@ use kit_clock::{Mono, Wall};
 use kit_ids::{JobId, VolumeId};
 use placement::{Database, Snapshot, Volume, VolumeRole};
 
-use super::{SHORT_READ, Scheduler};
+use super::Scheduler;
 use crate::cluster::Cluster;
 use crate::records;
 use crate::view::View;
@@ -35,7 +35,7 @@ impl<C: Cluster> Scheduler<C> {
                 Some((key.app, name, cluster.ok()?))
             })
             .buffer_unordered(CONCURRENT_READS)
-            .take_until(tokio::time::sleep(self.policy.lost_after / SHORT_READ))
+            .take_until(tokio::time::sleep(self.controller_timeout()))
             .filter_map(std::future::ready)
             .collect()
             .await;

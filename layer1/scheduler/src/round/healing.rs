@@ -1,22 +1,20 @@
-//! Restarts jobs that keep failing their health checks. Hosts report the failures, and [`placement::Healer`] decides.
+//! Restarts jobs that keep failing their health checks. Hosts report the failures, and [`host_job::Healer`] decides.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use controller_api::{ExpandedFormation, HealthCheck, Job, JobBuilder, JobState, UNHEALTHY_PREFIX};
+use controller_api::{ExpandedFormation, Job, JobBuilder, JobState};
 use host_api::{ActiveJob, JobStatus};
+use host_job::{HealingRule, Health};
 use kit_clock::Mono;
 use kit_ids::JobId;
-use placement::{FormationKey, HealingRule, Health, ProcessName};
+use placement::{FormationKey, ProcessName};
 
 use super::Scheduler;
 use crate::cache::Cache;
 use crate::cluster::{Cluster, Traffic};
 use crate::records;
 use crate::view::View;
-
-/// Added to a check's interval and timeout, whose defaults only hosts know.
-const RECOVERY_MARGIN: Duration = Duration::from_secs(10);
 
 impl<C: Cluster> Scheduler<C> {
     /// Records the jobs that are due as stopping. They are then stopped and replaced like any other.
@@ -73,7 +71,8 @@ fn plan(cache: &mut Cache, view: &View, now: Mono) -> Vec<Restart> {
         let process = (key, ProcessName::from(job.process_type.as_str()));
         jobs.entry(process).or_default().push((id.clone(), health));
     }
-    let mut earlier = std::mem::take(&mut cache.healers);
+    let covered = cache.healers.extract_if(.., |(key, _), _| view.covers(&key.app));
+    let mut earlier = BTreeMap::from_iter(covered);
     let mut restarts = Vec::new();
     for (key, formation) in &view.formations {
         for (name, restart_after) in healed_types(formation) {
@@ -84,13 +83,17 @@ fn plan(cache: &mut Cache, view: &View, now: Mono) -> Vec<Restart> {
                 .find(|(_, health)| matches!(health, Health::Failing | Health::NeverPassed));
             let failing =
                 failing.and_then(|(id, _)| listed.get(id)).filter(|_| !formation.deploying);
-            let rule = failing.map(|active| rule(formation, active, restart_after));
+            let rule = failing.map(|active| HealingRule {
+                restart_after,
+                start_timeout: start_timeout(formation),
+                recovery_time: active.job.recovery_time(),
+            });
             let mut healer = earlier.remove(&process).unwrap_or_default();
             healer.observe(jobs, now);
             if let Some((job, at)) = rule.and_then(|rule| healer.next_restart(&rule))
                 && let Some(active) = listed.get(&job)
             {
-                let reason = reason(active, restart_after);
+                let reason = active.unhealthy_reason(restart_after);
                 restarts.push(Restart { process: process.clone(), job, at, restart_after, reason });
             }
             cache.healers.insert(process, healer);
@@ -100,7 +103,7 @@ fn plan(cache: &mut Cache, view: &View, now: Mono) -> Vec<Restart> {
 }
 
 /// The process types whose unhealthy jobs are restarted. The platform and database servers have their own failover.
-fn healed_types(formation: &ExpandedFormation) -> Vec<(&str, Duration)> {
+pub(super) fn healed_types(formation: &ExpandedFormation) -> Vec<(&str, Duration)> {
     let is_user_app = formation.app.as_ref().is_some_and(|app| !app.is_system());
     let Some(release) = formation.release.as_ref().filter(|_| is_user_app) else {
         return Vec::new();
@@ -133,27 +136,12 @@ fn health(job: &Job, active: Option<&ActiveJob>, is_stopping: bool) -> Health {
     }
 }
 
-fn checks(active: &ActiveJob) -> impl Iterator<Item = &HealthCheck> {
-    active.job.config.services().filter_map(|service| service.check.as_ref())
-}
-
 /// A new job gets as much time to start as in a deployment.
-fn rule(formation: &ExpandedFormation, job: &ActiveJob, restart_after: Duration) -> HealingRule {
+pub(super) fn start_timeout(formation: &ExpandedFormation) -> Duration {
     let both = formation.app.as_ref().zip(formation.release.as_ref());
-    let start_timeout = both.map_or(Duration::ZERO, |(app, release)| {
+    both.map_or(Duration::ZERO, |(app, release)| {
         let builder = JobBuilder::new(app, release, &formation.artifacts);
         let of_checks = builder.map_or(Duration::ZERO, |builder| builder.time_to_healthy());
         of_checks.max(Duration::from_secs(app.deploy_timeout.unsigned_abs().into()))
-    });
-    let periods = checks(job).map(|check| check.interval.duration() + check.timeout.duration());
-    let recovery_time = periods.max().unwrap_or_default() + RECOVERY_MARGIN;
-    HealingRule { restart_after, start_timeout, recovery_time }
-}
-
-/// The reason is sent to alert channels, so it omits a command and its output, which may contain secrets.
-fn reason(active: &ActiveJob, restart_after: Duration) -> String {
-    let has_command = checks(active).any(|check| check.kind == "command");
-    let error = active.error.as_ref().filter(|_| !has_command);
-    let detail = error.map(|error| format!(" ({error})")).unwrap_or_default();
-    format!("{UNHEALTHY_PREFIX}{} s{detail}", restart_after.as_secs())
+    })
 }

@@ -30,7 +30,7 @@ impl<C: Cluster> Scheduler<C> {
     /// A round without the controller. A scheduler that has not reached the controller before replaces no jobs of
     /// lost hosts.
     pub(super) async fn round_without_controller(&mut self, now: Mono, wall: Wall) {
-        let Some(mut view) = self.cache.last_view.take() else {
+        let Some(mut view) = self.cache.take_complete_view() else {
             if hosts::query_registered(&*self.cluster, &mut self.cache, now).await.is_ok() {
                 self.restart_control_plane(wall).await;
             }
@@ -48,7 +48,8 @@ impl<C: Cluster> Scheduler<C> {
         now: Mono,
         wall: Wall,
     ) -> Result<(), Unavailable> {
-        hosts::refresh(&*self.cluster, &mut self.cache, view, &self.policy, false, now).await?;
+        hosts::query(&*self.cluster, &mut self.cache, &self.policy, now).await?;
+        hosts::settle(&*self.cluster, &mut self.cache, view, &self.policy, now).await;
         self.has_unresponsive_hosts = hosts::has_unresponsive(&self.cache, &self.policy, now);
         self.restart_control_plane(wall).await;
         view.add_offline_orders(&self.cache);

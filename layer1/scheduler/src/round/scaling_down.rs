@@ -87,6 +87,6 @@ impl<C: Cluster> Scheduler<C> {
         });
         let has_enough =
             self.cache.finishing.contains(id) || staying.count() >= process.count as usize;
-        !process.omni && !view.restart_stops(id) && process.count > 0 && has_enough
+        !process.omni && !view.restart_stops(id, &self.cache) && process.count > 0 && has_enough
     }
 }

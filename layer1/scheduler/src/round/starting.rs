@@ -134,13 +134,16 @@ impl<C: Cluster> Scheduler<C> {
         let fresh = || self.cluster.fresh_name().to_string().parse().ok();
         let named = plan.starts().filter_map(|start| {
             let waiting = view.take_waiting(&start.formation, &start.process);
-            Some((start.clone(), waiting.or_else(fresh)?))
+            let name = waiting
+                .is_none()
+                .then(|| view.take_released_name(&start.formation, &start.process));
+            Some((start.clone(), waiting.or_else(fresh)?, name.unwrap_or_default()))
         });
-        let named: Vec<(Start, JobUuid)> = named.collect();
+        let named: Vec<(Start, JobUuid, String)> = named.collect();
         let (scheduler, current) = (&*self, &*view);
         let started: Vec<(Start, Option<Started>)> = futures_util::stream::iter(named)
-            .map(|(start, uuid)| async move {
-                let started = scheduler.start(current, &start, uuid, unresponsive).await;
+            .map(|(start, uuid, name)| async move {
+                let started = scheduler.start(current, &start, uuid, name, unresponsive).await;
                 (start, started)
             })
             .buffer_unordered(CONCURRENT_STARTS)
@@ -170,6 +173,7 @@ impl<C: Cluster> Scheduler<C> {
         view: &View,
         start: &Start,
         uuid: JobUuid,
+        name: String,
         unresponsive: &UnresponsiveHosts,
     ) -> Option<Started> {
         let formation = view.formations.get(&start.formation)?;
@@ -177,7 +181,8 @@ impl<C: Cluster> Scheduler<C> {
         let id = uuid.on(&start.host).ok()?;
         let (key, process) = (&start.formation, &start.process);
         let mut job = records::intended(formation, key, process, (&uuid, &start.host));
-        job.restarts = i32::try_from(start.restarts).ok().filter(|restarts| *restarts > 0);
+        job.name = name;
+        job.restarts = records::restart_count(start.restarts);
         match self.prepare_volumes(view, start, host, &uuid, unresponsive).await {
             Ok(volumes) => job.volumes = volumes?,
             Err(NotAdded::Unavailable(error)) => {
@@ -382,6 +387,8 @@ pub(super) fn build(view: &View, id: &JobId, job: &Job) -> Option<host_api::Job>
         tracing::warn!(job = %id, "release cannot be run: the controller sent no value for a write-only variable");
         return None;
     }
+    let restarts = job.restarts.unwrap_or(0).unsigned_abs();
+    built.restart = super::policies::restart_policy(formation, &job.process_type, restarts);
     if !job.name.is_empty() {
         built.metadata.insert(META_NAME.to_owned(), job.name.clone());
         built.config.env.insert("FLYNN_JOB_NAME".to_owned(), job.name.clone());

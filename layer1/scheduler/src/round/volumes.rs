@@ -2,21 +2,19 @@
 //! restarted. Otherwise the next release would get an empty or an outdated volume, possibly on another host.
 
 use controller_api::{JobUuid, Volume, VolumeState, VolumeType};
-use host_api::{JobStatus, VolumeBinding};
+use host_api::{ActiveJob, JobStatus, META_PREDECESSOR, VolumeBinding};
 
 use super::Scheduler;
 use crate::cluster::Cluster;
-use crate::records;
 use crate::view::View;
+use crate::{lineage, records};
 
 impl<C: Cluster> Scheduler<C> {
     pub(super) async fn report_volumes(&self, view: &View) {
         for host in self.cache.hosts.values().filter(|host| host.unresponsive_since.is_none()) {
-            let running =
-                host.report.jobs.iter().filter(|active| active.status == JobStatus::Running);
-            for job in running.map(|active| &active.job).filter(|job| job.resurrect) {
-                for binding in &job.config.volumes {
-                    let Some(volume) = changed_record(view, job, binding) else { continue };
+            for active in host.report.jobs.iter().filter(|active| is_started_by_host(active)) {
+                for binding in &active.job.config.volumes {
+                    let Some(volume) = changed_record(view, active, binding) else { continue };
                     if let Err(error) = self.cluster.record_volume(&volume).await {
                         tracing::warn!(volume = binding.volume, %error, "cannot record a volume yet");
                     }
@@ -26,8 +24,16 @@ impl<C: Cluster> Scheduler<C> {
     }
 }
 
-fn changed_record(view: &View, job: &host_api::Job, binding: &VolumeBinding) -> Option<Volume> {
-    let key = records::key_of(view.recorded.get(&job.id)?)?;
+fn is_started_by_host(active: &ActiveJob) -> bool {
+    let is_successor = active.job.meta(META_PREDECESSOR).is_some();
+    active.awaits_restart()
+        || (active.status == JobStatus::Running && (active.job.resurrect || is_successor))
+}
+
+fn changed_record(view: &View, active: &ActiveJob, binding: &VolumeBinding) -> Option<Volume> {
+    let job = &active.job;
+    let job_id = lineage::current_id(active);
+    let key = records::key_of(view.recorded.get(job_id)?)?;
     let process = records::process_type(job);
     // What runs on every host gets new volumes with each release.
     if binding.delete_on_stop
@@ -36,7 +42,8 @@ fn changed_record(view: &View, job: &host_api::Job, binding: &VolumeBinding) -> 
     {
         return None;
     }
-    let (id, user) = (Some(binding.volume.parse().ok()?), JobUuid::try_from(&job.id).ok());
+    let id = Some(binding.volume.parse().ok()?);
+    let user = JobUuid::try_from(job_id).ok();
     let known = view.volumes.iter().find(|volume| volume.id == id);
     if known.is_some_and(|known| known.job == user || known.decommissioned_at.is_some()) {
         return None;

@@ -198,7 +198,8 @@ async fn a_response_with_another_id_counts_as_no_response() {
     let url = format!("http://{}", listener.local_addr().unwrap());
     Host::new("renamed").serve(&tasks, listener);
     let client = host_api::HostClient::new(&url).unwrap();
-    let report = async |id: &str| crate::live::host_report(&client, &id.parse().unwrap()).await;
-    assert_eq!(report("renamed").await.unwrap().capacity.memory, MEMORY);
+    let report =
+        async |id: &str| crate::live::host_changes(&client, &id.parse().unwrap(), "").await;
+    assert_eq!(report("renamed").await.unwrap().0.memory, MEMORY);
     assert_eq!(report("former").await.unwrap_err().0, "the host at its address has the ID renamed");
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use controller_api::{ExpandedFormation, Job, JobState, ScaleRequest, ScaleState, Volume};
-use host_api::{ActiveJob, HostClient, JobStatus, VolumeInfo};
+use controller_api::{Job, ScaleRequest, ScaleState, SchedulerChange, Volume};
+use host_api::{ChangedJobs, HostClient, VolumeInfo};
 use kit_clock::{Mono, Wall};
 use kit_ids::{AppId, HostId, JobId, VolumeId};
 use kit_units::Millicpu;
@@ -16,8 +16,7 @@ use tokio::sync::watch;
 
 use super::world::{AppState, CallOutcome, RELEASES, World};
 use crate::cluster::{
-    Cluster, DurableState, HostInfo, HostReport, Lookup, NotAdded, Traffic, Unavailable,
-    VolumeCreation,
+    Cluster, DurableState, HostInfo, Lookup, NotAdded, Traffic, Unavailable, VolumeCreation,
 };
 use crate::live;
 use crate::round::Scheduler;
@@ -85,11 +84,26 @@ impl Simulated {
         if self.world().controller_unavailable {
             return Err(Unavailable("the controller is away".to_owned()));
         }
+        let is_slow = self.world().controller_is_slow;
+        if is_slow && self.world().below(4) == 0 {
+            self.world().tick();
+        }
         let hangs = self.world().controller_hangs;
         if hangs {
             std::future::pending::<()>().await;
         }
         self.call(effect).await
+    }
+
+    async fn store_records(&self, jobs: &[Job]) -> Result<(), Unavailable> {
+        let token = *self.token.lock();
+        let stored = self.controller(|world| {
+            (token == Some(world.latest_token)).then(|| world.store_records(jobs))
+        });
+        stored.await?.unwrap_or_else(|| {
+            *self.token.lock() = None;
+            Err(Unavailable("another scheduler is the leader".to_owned()))
+        })
     }
 
     /// Delays an order to a hanging host for long enough to be noticed.
@@ -140,7 +154,7 @@ impl Simulated {
         for _ in 0..seconds {
             let at = Duration::from_secs(self.world().at);
             scheduler.observe_hosts(Mono::from_origin(at)).await;
-            scheduler.read_for_standby().await;
+            drop(scheduler.read_for_standby(Mono::from_origin(at)).await);
             self.world().tick();
         }
     }
@@ -173,8 +187,22 @@ impl Cluster for Simulated {
         let number = halves.iter().fold(0, |sum, half| (sum << 31) ^ u128::from(*half));
         uuid::Builder::from_random_bytes(number.to_be_bytes()).into_uuid()
     }
-    async fn formations(&self) -> Result<Vec<ExpandedFormation>, Unavailable> {
-        self.controller(|world| world.active()).await
+    async fn changes(&self, since: &str, all: bool) -> Result<Vec<SchedulerChange>, Unavailable> {
+        let hanging = self.world().feeds.hanging_reads.checked_sub(1);
+        if let Some(left) = hanging {
+            self.world().feeds.hanging_reads = left;
+            std::future::pending::<()>().await;
+        }
+        let was_reading = std::mem::replace(&mut self.world().feeds.is_reading, true);
+        if was_reading && self.world().feeds.is_overloaded {
+            return Err(Unavailable("no database connection".to_owned()));
+        }
+        let latency = self.world().read_latency;
+        if let Some(latency) = latency {
+            tokio::time::sleep(latency).await;
+        }
+        self.world().feeds.is_reading = false;
+        self.controller(|world| world.changes(since, all)).await
     }
     async fn formation(&self, key: &FormationKey) -> Result<Lookup, Unavailable> {
         let release = RELEASES.iter().position(|id| *id == key.release.as_str());
@@ -189,45 +217,14 @@ impl Cluster for Simulated {
     async fn has_app(&self, _app: &AppId) -> Result<bool, Unavailable> {
         self.controller(|world| world.app == AppState::Present).await
     }
-    async fn recorded(&self) -> Result<Vec<Job>, Unavailable> {
-        let latency = self.world().job_list_latency;
-        if let Some(latency) = latency {
-            tokio::time::sleep(latency).await;
-        }
-        if self.world().job_list_fails {
-            return Err(Unavailable("no database connection".to_owned()));
-        }
-        self.controller(|world| {
-            let active = |job: &&Job| job.state.is_some_and(JobState::is_active);
-            world.recorded.values().filter(active).cloned().collect()
-        })
-        .await
-    }
     async fn record(&self, job: &Job) -> Result<String, Unavailable> {
-        let token = *self.token.lock();
-        let uuid = job.uuid.as_ref().map(ToString::to_string).unwrap_or_default();
-        let recorded = self
-            .controller(|world| {
-                let is_latest = token == Some(world.latest_token);
-                if is_latest {
-                    let exited = world.recorded.get(&uuid).filter(|known| {
-                        known.state == Some(JobState::Down) && job.state == known.state
-                    });
-                    let updated_at =
-                        exited.and_then(|known| known.updated_at).or_else(|| world.now());
-                    world.recorded.insert(uuid, Job { updated_at, ..job.clone() });
-                }
-                is_latest
-            })
-            .await?;
-        if recorded {
-            return Ok(job.name.clone());
-        }
-        *self.token.lock() = None;
-        Err(Unavailable("another scheduler is the leader".to_owned()))
+        self.store_records(std::slice::from_ref(job)).await.map(|()| job.name.clone())
     }
-    async fn volumes(&self) -> Result<Vec<Volume>, Unavailable> {
-        self.controller(|world| world.listed_volumes()).await
+    async fn record_all(&self, jobs: &[Job]) -> Result<(), Unavailable> {
+        if self.world().feeds.is_legacy {
+            return Err(Unavailable("not found".to_owned()));
+        }
+        self.store_records(jobs).await
     }
     async fn record_volume(&self, volume: &Volume) -> Result<(), Unavailable> {
         let id = volume.id.as_ref().map(ToString::to_string).unwrap_or_default();
@@ -283,9 +280,13 @@ impl Cluster for Simulated {
         });
         written.await?
     }
-    async fn host_report(&self, host: &HostInfo) -> Result<HostReport, Unavailable> {
+    async fn host_changes(
+        &self,
+        host: &HostInfo,
+        since: &str,
+    ) -> Result<(Reservation, ChangedJobs), Unavailable> {
         if let Some(client) = self.served(&host.id) {
-            return live::host_report(&client, &host.id).await;
+            return live::host_changes(&client, &host.id, since).await;
         }
         let latency = self.world().hosts.get(&host.id).and_then(|simulated| simulated.latency);
         if let Some(latency) = latency {
@@ -295,7 +296,7 @@ impl Cluster for Simulated {
             let simulated =
                 world.hosts.get(&host.id).filter(|simulated| !simulated.unresponsive)?;
             let capacity = Reservation { memory: simulated.memory, cpu: Millicpu(80_000) };
-            Some(HostReport { capacity, jobs: simulated.jobs.values().cloned().collect() })
+            Some((capacity, world.changed_jobs(&host.id, since)))
         });
         let answer = answer.await?.filter(|_| !host.url.is_empty());
         answer.ok_or_else(|| Unavailable("unresponsive".to_owned()))
@@ -336,18 +337,7 @@ impl Cluster for Simulated {
                 world.shared += 1;
                 return Err(NotAdded::Refused("volumes in use".to_owned()));
             }
-            let json = format!(
-                r#"{{"job":{},"host_id":"{}"}}"#,
-                serde_json::to_string(job).expect("a job"),
-                host.id
-            );
-            let mut active: ActiveJob = serde_json::from_str(&json).expect("an active job");
-            active.created_at = Wall::from_epoch(Duration::from_secs(at)).into();
-            if job.config.volumes.iter().any(|bound| !simulated.volumes.contains(&bound.volume)) {
-                // The host accepts the job and fails to start it.
-                (active.status, active.ended_at) = (JobStatus::Failed, active.created_at);
-            }
-            simulated.jobs.insert(id, active);
+            simulated.insert(job.clone(), at);
             Ok(())
         });
         added.await.unwrap_or_else(|away| Err(NotAdded::Unavailable(away)))
@@ -363,11 +353,30 @@ impl Cluster for Simulated {
         self.call(|world| {
             let simulated =
                 world.hosts.get_mut(&host.id).filter(|simulated| !simulated.unresponsive);
-            if let Some(active) = simulated.and_then(|simulated| simulated.jobs.get_mut(job)) {
-                active.force_stop = true;
+            if let Some(id) = simulated.and_then(|simulated| simulated.stop(job)) {
+                world.history.note_stop(&id);
             }
         })
         .await
+    }
+    async fn heartbeat(&self, host: &HostInfo, token: Option<&str>) -> Result<bool, Unavailable> {
+        let response = self.call(|world| {
+            let simulated = world.hosts.get_mut(&host.id).filter(|it| !it.unresponsive)?;
+            Some(!world.served.contains_key(&host.id) && simulated.heartbeat(token, world.at))
+        });
+        response.await?.ok_or_else(|| Unavailable("unresponsive".to_owned()))
+    }
+    async fn set_restart_policy(
+        &self,
+        host: &HostInfo,
+        job: &JobId,
+        policy: Option<&host_api::RestartPolicy>,
+    ) -> Result<bool, Unavailable> {
+        let response = self.call(|world| {
+            let simulated = world.hosts.get_mut(&host.id).filter(|it| !it.unresponsive)?;
+            Some(simulated.set_restart_policy(job, policy.copied()))
+        });
+        response.await?.ok_or_else(|| Unavailable("unresponsive".to_owned()))
     }
     async fn make_volume(
         &self,

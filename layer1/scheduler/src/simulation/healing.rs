@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use controller_api::{ExpandedFormation, Job, META_SYSTEM_APP, RestartPolicy};
 use host_api::{ActiveJob, JobStatus};
+use host_job::Activity;
 use kit_ids::JobId;
-use placement::Activity;
 
 use super::SEEDS;
 use super::handle::Simulated;
@@ -189,7 +189,7 @@ async fn only_a_job_that_exits_by_itself_completes() {
         }
         cluster.run(&mut scheduler, 1).await;
         let world = cluster.world();
-        assert_eq!(world.recorded.values().any(|job| job.completed), completes);
+        assert_eq!(world.wanted == 0, completes);
         assert!(!completes || world.recorded.len() == 1, "it is not replaced");
     }
 }

@@ -315,10 +315,10 @@ async fn a_lost_hosts_jobs_are_replaced_without_the_controller() {
     assert_eq!(cluster.world().alive(), 2);
     cluster.run(&mut scheduler, LOST_AFTER + ELSEWHERE_WITHIN).await;
     assert_eq!(cluster.world().alive(), 3);
-    // Without the controller there is no back-off for crashed jobs, so this one is not replaced.
+    // Its host restarts a crashed job, and the scheduler starts no second one.
     cluster.world().crash_one();
     cluster.run(&mut scheduler, 20).await;
-    assert_eq!(cluster.world().alive(), 2);
+    assert_eq!(cluster.world().alive(), 3);
     cluster.world().controller_unavailable = false;
     cluster.run(&mut scheduler, 5).await;
     let world = cluster.world();

@@ -10,8 +10,10 @@ use kit_clock::Wall;
 use kit_ids::{HostId, JobId};
 use kit_units::Bytes;
 
+use super::daemon::Daemon;
+use super::invariants::{BrokenRule, History};
 use crate::cluster::DurableState;
-use crate::records;
+use crate::{lineage, records};
 
 const APP: &str = "0a000000-0000-4000-8000-000000000001";
 /// The release that runs first, and its successor.
@@ -41,6 +43,7 @@ pub(super) struct SimulatedHost {
     pub(super) memory: Bytes,
     /// The ids of its volumes.
     pub(super) volumes: BTreeSet<String>,
+    pub(super) daemon: Daemon,
 }
 
 impl Default for SimulatedHost {
@@ -57,6 +60,7 @@ impl Default for SimulatedHost {
             latency: None,
             memory: Bytes::gib(8),
             volumes: BTreeSet::new(),
+            daemon: Daemon::default(),
         }
     }
 }
@@ -72,9 +76,11 @@ impl SimulatedHost {
         self.jobs.values().filter(|job| !job.status.has_ended()).count()
     }
 
-    /// Whether a running job uses one of this job's volumes.
+    /// Whether a job that runs or awaits its restart has one of this job's volumes.
     pub(super) fn has_volumes_of(&self, job: &host_api::Job) -> bool {
-        let alive = self.jobs.values().filter(|active| !active.status.has_ended());
+        let is_guarded = self.daemon.broken_rule != Some(BrokenRule::PendingRestartIsHidden);
+        let alive = self.jobs.values();
+        let alive = alive.filter(|it| !it.status.has_ended() || (is_guarded && it.awaits_restart()));
         let mut held = alive.flat_map(|active| &active.job.config.volumes);
         held.any(|held| job.config.volumes.iter().any(|bound| bound.volume == held.volume))
     }
@@ -88,7 +94,7 @@ impl SimulatedHost {
 
     /// Whether the job's memory fits, by the real host's rules.
     pub(super) fn has_room(&self, job: &host_api::Job) -> bool {
-        let alive = self.jobs.values().filter(|active| !active.status.has_ended());
+        let alive = self.jobs.values().filter(|active| lineage::is_live(active));
         let reserved: u64 =
             alive.map(|active| records::reservation(&active.job.resources).memory.0).sum();
         reserved + records::reservation(&job.resources).memory.0 <= self.memory.0
@@ -142,9 +148,11 @@ pub(super) struct World {
     pub(super) controller_unavailable: bool,
     /// Requests to the controller get neither a response nor an error.
     pub(super) controller_hangs: bool,
-    /// How long the controller takes to list the jobs, in real time.
-    pub(super) job_list_latency: Option<Duration>,
-    pub(super) job_list_fails: bool,
+    /// How long the controller takes to list the changes, in real time.
+    pub(super) read_latency: Option<Duration>,
+    /// Another value invalidates the cursors, as a failover or a restore does.
+    pub(super) database_epoch: u64,
+    pub(super) feeds: super::feeds::Feeds,
     pub(super) discovery_unavailable: bool,
     /// Discoverd answers reads and cannot write.
     pub(super) no_quorum: bool,
@@ -158,6 +166,11 @@ pub(super) struct World {
     pub(super) latest_token: u64,
     pub(super) at: u64,
     pub(super) most_alive: usize,
+    /// The percentage of seconds in which a job crashes.
+    pub(super) crash_rate: u32,
+    /// Seconds pass during calls to the controller.
+    pub(super) controller_is_slow: bool,
+    pub(super) history: History,
 }
 
 /// Whether the controller has the app.
@@ -210,8 +223,9 @@ impl World {
             calls_left: None,
             controller_unavailable: false,
             controller_hangs: false,
-            job_list_latency: None,
-            job_list_fails: false,
+            read_latency: None,
+            database_epoch: 0,
+            feeds: super::feeds::Feeds::default(),
             discovery_unavailable: false,
             no_quorum: false,
             durable: DurableState::default(),
@@ -219,6 +233,9 @@ impl World {
             latest_token: 0,
             at: 1000,
             most_alive: 0,
+            crash_rate: 0,
+            controller_is_slow: false,
+            history: History::default(),
         }
     }
 
@@ -228,6 +245,18 @@ impl World {
             .wrapping_mul(6_364_136_223_846_793_005)
             .wrapping_add(1_442_695_040_888_963_407);
         self.seed >> 33
+    }
+
+    pub(super) fn below(&mut self, limit: u32) -> u32 {
+        u32::try_from(self.draw() % u64::from(limit)).unwrap_or_default()
+    }
+
+    /// The controller reduces the count when it first learns that a job has completed.
+    pub(super) fn note_completion(&mut self, job: &Job) {
+        let known = job.uuid.as_ref().and_then(|uuid| self.recorded.get(uuid.as_str()));
+        if job.completed && known.and_then(|job| job.state).is_some_and(JobState::is_active) {
+            self.wanted = self.wanted.saturating_sub(1);
+        }
     }
 
     pub(super) fn next_outcome(&mut self) -> CallOutcome {
@@ -270,7 +299,12 @@ impl World {
                 (active.status, active.started_at) = (JobStatus::Running, at.into());
             }
         }
+        if self.crash_rate > 0 && self.below(100) < self.crash_rate {
+            self.crash_one();
+        }
+        self.run_daemons();
         self.write();
+        self.check_invariants();
     }
 
     /// Every running job writes to its volume. A starting one finds the last write, or its data is lost. The
@@ -345,7 +379,6 @@ impl World {
 
     /// Kills one running job at random.
     pub(super) fn crash_one(&mut self) {
-        let at = Wall::from_epoch(Duration::from_secs(self.at));
         let running: Vec<JobId> = self
             .hosts
             .values()
@@ -356,25 +389,21 @@ impl World {
             return;
         }
         let pick = usize::try_from(self.draw()).unwrap_or_default() % running.len();
-        for active in self.hosts.values_mut().filter_map(|host| host.jobs.get_mut(&running[pick])) {
-            (active.status, active.ended_at, active.exit_status) =
-                (JobStatus::Crashed, at.into(), Some(137));
-        }
+        let at = self.at;
+        self.host(running[pick].host_part()).exit(&running[pick], Some(137), at);
     }
 
     pub(super) fn host(&mut self, name: &str) -> &mut SimulatedHost {
         self.hosts.entry(name.parse().expect("a host id")).or_default()
     }
 
-    /// A power cut: the host does not answer, and its jobs are gone when it returns.
+    /// A power cut: the host does not answer, and its jobs exit.
     pub(super) fn cut_power(&mut self, name: &str) {
-        let at = Wall::from_epoch(Duration::from_secs(self.at));
         let now = self.at;
         let host = self.host(name);
         host.fall_silent(now);
-        for active in host.jobs.values_mut().filter(|active| !active.status.has_ended()) {
-            (active.status, active.ended_at) = (JobStatus::Crashed, at.into());
-        }
+        host.power_off(now);
+        self.check_invariants();
     }
 
     /// Replaces the host by a new machine of the same name with empty disks.
@@ -389,7 +418,9 @@ impl World {
     }
 
     pub(super) fn reconnect(&mut self, name: &str) {
+        let at = self.at;
         let host = self.host(name);
+        host.power_on(at);
         (host.unresponsive, host.silent_since, host.listed) = (false, None, true);
     }
 
