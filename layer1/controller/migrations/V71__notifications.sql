@@ -1,6 +1,9 @@
 -- Notifications for background loops, which do not poll while they have no work. Triggers also cover the changes of
 -- older controllers. They fire for each row, so that a claim that finds nothing wakes nobody.
 
+-- Holding some tables' locks while waiting for others could deadlock a running controller. The migration is retried.
+SET LOCAL lock_timeout = '400ms';
+
 CREATE FUNCTION notify_channel() RETURNS trigger LANGUAGE plpgsql AS $$
 BEGIN
     PERFORM pg_notify(TG_ARGV[0], '');

@@ -1,3 +1,6 @@
+-- Holding some tables' locks while waiting for others could deadlock a running controller. The migration is retried.
+SET LOCAL lock_timeout = '400ms';
+
 -- The last transactions that changed what a scheduler reads of each app (src/store/app_changes.rs). The nil UUID stands
 -- for all apps. Triggers also cover what an older controller changes. They set the search path, because a
 -- restore changes rows in the session of a dump, which has cleared it.
@@ -62,12 +65,13 @@ END $$;
 CREATE TRIGGER apps_change AFTER INSERT OR UPDATE OR DELETE ON apps
     FOR EACH ROW EXECUTE FUNCTION note_change_of_app();
 
--- Health checks get the domains of their service's routes.
+-- Health checks get the domains of their service's routes, which may belong to another app.
 CREATE FUNCTION note_change_of_route() RETURNS trigger LANGUAGE plpgsql SET search_path FROM CURRENT AS $$
 BEGIN
     PERFORM note_app_change(id) FROM apps WHERE id IN (
         SELECT substring(ref FROM '^controller/apps/([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})$')::uuid
-        FROM (VALUES (OLD.parent_ref), (NEW.parent_ref)) AS refs (ref));
+        FROM (VALUES (OLD.parent_ref), (NEW.parent_ref)) AS refs (ref)
+        UNION SELECT app_id FROM services WHERE name IN (OLD.service, NEW.service));
     RETURN NULL;
 END $$;
 CREATE TRIGGER routes_change AFTER INSERT OR UPDATE OF service, domain, redirect_to, deleted_at OR DELETE ON routes

@@ -91,6 +91,14 @@ async fn every_change_that_a_scheduler_reads_marks_its_app() {
             ),
             "1, volume, web=2",
         ),
+        (
+            format!(
+                "INSERT INTO services (name, app_id) VALUES ('demo-admin', '{app}'); \
+                 INSERT INTO routes (type, parent_ref, service, domain) \
+                 VALUES ('http', 'controller/apps/{other}', 'demo-admin', 'admin.test')"
+            ),
+            "2, volume, web=2",
+        ),
         (format!("UPDATE volumes SET app_id = '{other}'"), "2, volume, web=2"),
         ("DELETE FROM volumes".to_owned(), "1"),
         (
