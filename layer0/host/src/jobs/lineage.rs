@@ -88,7 +88,15 @@ impl Record {
     pub(crate) fn cancel_restart(&mut self) {
         if self.active.restart_at.take().is_some() {
             self.active.successor = None;
+            self.mark_interrupted();
         }
+    }
+
+    /// Marks a job that the host has ended and does not restart. If its policy does not cover the exit status, a
+    /// scheduler would otherwise take the job for completed, and never replace it.
+    fn mark_interrupted(&mut self) {
+        let status = self.active.exit_status;
+        self.active.force_stop |= self.policy().is_some_and(|policy| !policy.on.covers(status));
     }
 
     /// Records the pending restart of a job that has just exited, if its policy asks for one.
@@ -108,7 +116,12 @@ impl Record {
             restarts: policy.restarts,
             ran_for: self.ran_for(),
         };
-        let Some(restart) = decide_restart(exit) else { return };
+        let Some(restart) = decide_restart(exit) else {
+            if !matches!(cause, ExitCause::Process { .. }) {
+                self.mark_interrupted();
+            }
+            return;
+        };
         let due = Wall::from_epoch(now.since_epoch() + restart.delay);
         self.active.restart_at = Some(Timestamp::from(due));
         self.active.successor = Some(JobId::random(host));
@@ -168,8 +181,8 @@ impl Jobs {
         let latest = record.active.job.id.clone();
         if record.is_current() && !record.active.job.resurrect {
             record.lineage.is_drained = true;
-            record.active.job.restart = None;
             record.cancel_restart();
+            record.active.job.restart = None;
             self.commit(&mut inner, record, None).await?;
         }
         Ok(Some(latest))
@@ -187,11 +200,11 @@ impl Jobs {
             return Err(PolicyError::Refused(reason));
         }
         let own_count = record.policy().map(|own| own.restarts);
-        record.active.job.restart =
-            policy.map(|new| RestartPolicy { restarts: own_count.unwrap_or(new.restarts), ..new });
         if policy.is_none() {
             record.cancel_restart();
         }
+        record.active.job.restart =
+            policy.map(|new| RestartPolicy { restarts: own_count.unwrap_or(new.restarts), ..new });
         Ok(self.commit(&mut inner, record, None).await?)
     }
 

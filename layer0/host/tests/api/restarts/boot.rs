@@ -121,6 +121,25 @@ async fn a_member_of_a_cluster_restarts_jobs_only_if_a_quorum_confirms_its_token
 }
 
 #[tokio::test]
+async fn a_job_that_a_shutdown_ends_without_a_restart_has_not_completed() {
+    for is_draining in [true, false] {
+        let tasks = Tasks::root("test");
+        let machine = Machine::new();
+        let host = machine.start().await;
+        let _quorum = join_cluster(&host, &tasks, None).await;
+        let mut job = job_with_policy(&machine, "web", WAIT, 0).await;
+        job.restart.as_mut().unwrap().on = RestartOn::No;
+        start(&host, &job).await;
+        host.client.set_draining(is_draining).await.unwrap();
+        host.stop_with_jobs().await;
+        let host = machine.start().await;
+        assert!(left_to_scheduler(&host, &job.id).await.force_stop, "draining: {is_draining}");
+        host.stop().await;
+        tasks.stop();
+    }
+}
+
+#[tokio::test]
 async fn a_restart_that_a_power_cut_interrupts_needs_the_token_too() {
     let tasks = Tasks::root("test");
     let machine = Machine::new();
