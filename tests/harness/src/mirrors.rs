@@ -51,9 +51,9 @@ impl Mirrors {
         }
     }
 
-    /// The host names of both archives.
+    /// `HOST` or `HOST:PORT` of both archives.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
-        [&self.main, &self.security].into_iter().filter_map(|url| url.split(['/', ':']).nth(3))
+        [&self.main, &self.security].into_iter().filter_map(|url| url.split('/').nth(2))
     }
 
     /// The lines of `sources.list` for a suite with its updates.

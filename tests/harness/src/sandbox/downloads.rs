@@ -16,7 +16,8 @@ use hickory_proto::rr::{RData, Record, RecordType};
 use crate::mirrors::Mirrors;
 use crate::{command, hosts};
 
-/// More names that the sandbox may download from, separated by commas. `*` allows every name and port.
+/// More hosts that the sandbox may download from, as `HOST` or `HOST:PORT` and separated by commas. `*` allows every name
+/// and port.
 pub const HOSTS_ENV: &str = "FLYNN_SANDBOX_HOSTS";
 /// The name server's address inside the sandbox.
 pub(super) const NAME_SERVER: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 3);
@@ -58,7 +59,9 @@ const TTL_SECONDS: u32 = 60;
 
 /// The name server of one sandbox. It runs until the process exits.
 pub(super) struct Downloads {
+    /// Host names, and IP addresses that are allowed without a query.
     allowed: BTreeSet<String>,
+    ports: BTreeSet<u16>,
     namespace: PathBuf,
     resolve: fn(&str) -> Vec<Ipv4Addr>,
     refused: Mutex<BTreeSet<String>>,
@@ -69,18 +72,28 @@ impl Downloads {
     pub(super) fn new(namespace: &Path) -> Self {
         let more = std::env::var(HOSTS_ENV).unwrap_or_default();
         let mirrors = Mirrors::of_this_machine();
-        let names = REGISTRIES.into_iter().chain(more.split(',')).chain(mirrors.hosts());
-        Self {
-            allowed: names.map(|name| name.trim().to_ascii_lowercase()).collect(),
-            namespace: namespace.to_owned(),
-            resolve: resolve_on_machine,
-            refused: Mutex::default(),
+        Self::with_hosts(namespace, more.split(',').chain(mirrors.hosts()))
+    }
+
+    fn with_hosts<'a>(namespace: &Path, more: impl Iterator<Item = &'a str>) -> Self {
+        let mut allowed = BTreeSet::new();
+        let mut ports = BTreeSet::from([80, 443]);
+        for host in REGISTRIES.into_iter().chain(more).map(str::trim) {
+            let (name, port) = host.split_once(':').unwrap_or((host, ""));
+            allowed.insert(name.to_ascii_lowercase());
+            ports.extend(port.parse::<u16>());
         }
+        let namespace = namespace.to_owned();
+        Self { allowed, ports, namespace, resolve: resolve_on_machine, refused: Mutex::default() }
     }
 
     /// Installs the firewall and starts the name server.
     pub(super) fn start(self) -> anyhow::Result<Arc<Self>> {
-        let ports = if self.allowed.contains("*") { "" } else { "tcp dport { 80, 443 }" };
+        let ports = if self.allowed.contains("*") {
+            String::new()
+        } else {
+            format!("tcp dport {{ {} }}", list(&self.ports))
+        };
         let rules = format!(
             "table inet sandbox {{\nset registries {{ type ipv4_addr; }}\nchain out {{\n\
              type filter hook postrouting priority filter;\n\
@@ -91,6 +104,9 @@ impl Downloads {
             command::run(&["ip", "address", "add", &NAME_SERVER.to_string(), "dev", "lo"])?;
             UdpSocket::bind((NAME_SERVER, 53)).context("cannot start the name server")
         })?;
+        for address in self.allowed.iter().filter_map(|host| host.parse().ok()) {
+            self.permit(&[address])?;
+        }
         let this = Arc::new(self);
         for _ in 0..THREADS {
             let server = this.clone();
@@ -150,11 +166,14 @@ impl Downloads {
     }
 
     fn permit(&self, addresses: &[Ipv4Addr]) -> anyhow::Result<()> {
-        let list = addresses.iter().map(Ipv4Addr::to_string).collect::<Vec<_>>().join(", ");
-        let change = format!("add element inet sandbox registries {{ {list} }}\n");
+        let change = format!("add element inet sandbox registries {{ {} }}\n", list(addresses));
         let nft = || command::with_input(&["nft", "-f", "-"], change.as_bytes());
         inside(&self.namespace, nft).map(drop)
     }
+}
+
+fn list(items: impl IntoIterator<Item: ToString>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(", ")
 }
 
 fn resolve_on_machine(name: &str) -> Vec<Ipv4Addr> {
@@ -190,6 +209,7 @@ mod tests {
 
     const REGISTRY: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 2);
     const OTHER: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 3);
+    const MIRROR: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 4);
 
     fn ip(line: &str) {
         command::run(&Vec::from_iter(["ip"].into_iter().chain(line.split(' ')))).unwrap();
@@ -217,22 +237,25 @@ mod tests {
         ip("netns add downloads-outside");
         ip("-n downloads-inside link add tap0 type veth peer name eth0 netns downloads-outside");
         ip("-n downloads-inside address add 192.0.2.1/24 dev tap0");
-        ip(&format!("-n downloads-outside address add {REGISTRY}/24 dev eth0"));
-        ip(&format!("-n downloads-outside address add {OTHER}/24 dev eth0"));
+        for address in [REGISTRY, OTHER, MIRROR] {
+            ip(&format!("-n downloads-outside address add {address}/24 dev eth0"));
+        }
         ip("-n downloads-inside link set lo up");
         ip("-n downloads-inside link set tap0 up");
         ip("-n downloads-outside link set eth0 up");
-        let listen = || Ok([TcpListener::bind("0.0.0.0:443")?, TcpListener::bind("0.0.0.0:22")?]);
+        let listen =
+            || Ok([22, 443, 3142].map(|port| TcpListener::bind(("0.0.0.0", port)).unwrap()));
         let _servers = inside(Path::new("/run/netns/downloads-outside"), listen).unwrap();
         let namespace = Path::new("/run/netns/downloads-inside");
         let resolve = |_: &str| vec![REGISTRY];
-        let downloads = Downloads { resolve, ..Downloads::new(namespace) }.start().unwrap();
+        let downloads = Downloads::with_hosts(namespace, ["192.0.2.4:3142"].into_iter());
+        let downloads = Downloads { resolve, ..downloads }.start().unwrap();
 
         let check = || {
             assert_eq!(query("s3.amazonaws.com.").metadata.response_code, ResponseCode::NXDomain);
             assert!(!connects(REGISTRY, 443), "no allowed name has resolved to it");
             assert_eq!(query("PyPI.org.").answers[0].data, RData::A(REGISTRY.into()));
-            assert!(connects(REGISTRY, 443));
+            assert!(connects(REGISTRY, 443) && connects(MIRROR, 3142));
             assert!(!connects(REGISTRY, 22) && !connects(OTHER, 443));
             assert!(UdpSocket::bind("0.0.0.0:0")?.send_to(b"", (REGISTRY, 53)).is_err());
             Ok(())
