@@ -102,7 +102,10 @@ pub(crate) async fn remove_primarys_host(
     leaving.turn_off()?;
     history.until_written().await?;
     cluster.operator(&["forget", &ip])?;
-    cluster.platform.flynn(&["-a", "postgres", "scale", "postgres=2"])?;
+    cluster.platform.flynn(&["-a", "postgres", "scale", "postgres=2"]).with_context(|| {
+        let log = cluster.platform.flynn(&["-a", "controller", "log", "-n", "200"]);
+        log.unwrap_or_else(|error| format!("{error:#}"))
+    })?;
     history.until_written().await?;
     let writes = history.check(&cluster.platform, Instant::now())?;
     note(&format!("two hosts: all {writes} acknowledged writes are there"));
