@@ -1,5 +1,6 @@
 //! Follows a job from the connection to its supervisor to its end.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -61,6 +62,8 @@ struct Follower<'a> {
     started: bool,
     /// Whether its record says that its services were up.
     was_up: bool,
+    /// The services that have not been up since the last report of a running program.
+    awaited_services: BTreeSet<String>,
     exit: Option<ExitRecord>,
     /// `None` for jobs without a log.
     disk: Option<DiskWatch>,
@@ -95,6 +98,7 @@ pub(super) async fn follow(
         resumed,
         started,
         was_up: false,
+        awaited_services: BTreeSet::new(),
         exit,
         disk,
         memory,
@@ -227,6 +231,9 @@ impl Follower<'_> {
             }
             SupervisorFrame::Notice(Notice::ServiceUp { service, addr }) => {
                 tracing::info!(job = %self.job, %service, %addr, "service up");
+                if self.awaited_services.remove(&service) {
+                    self.note_if_up().await;
+                }
             }
             SupervisorFrame::Notice(Notice::ServiceDown { service, addr, reason }) => {
                 tracing::info!(job = %self.job, %service, %addr, %reason, "service down");
@@ -288,7 +295,6 @@ impl Follower<'_> {
     async fn note_problems(&mut self, services: &[ServiceReport]) {
         let problems: Vec<_> = services.iter().filter_map(|one| one.problem.as_deref()).collect();
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
-        let is_up = problem.is_none() && !services.is_empty() && services.iter().all(|it| it.up);
         let checked = Event::Checked { problem: problem.clone() };
         match self.host.jobs.apply(self.job, checked).await {
             Ok(Change::ReasonChanged) => {
@@ -306,7 +312,15 @@ impl Follower<'_> {
                 tracing::warn!(job = %self.job, %error, "cannot record why the job is not up");
             }
         }
-        if is_up && !self.was_up {
+        self.awaited_services =
+            services.iter().filter(|it| !it.up).map(|it| it.name.clone()).collect();
+        if !services.is_empty() {
+            self.note_if_up().await;
+        }
+    }
+
+    async fn note_if_up(&mut self) {
+        if self.awaited_services.is_empty() && !self.was_up {
             let noted = self.host.jobs.change(self.job, |record| record.lineage.was_up = true);
             self.was_up = noted.await.is_ok();
         }

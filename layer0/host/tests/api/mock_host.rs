@@ -405,13 +405,19 @@ impl Supervisor {
             services: vec![ServiceReport {
                 name: "web".to_owned(),
                 addr: String::new(),
-                up: shared.problem.0.is_none(),
+                up: false,
                 registered: false,
                 problem: shared.problem.0.clone(),
             }],
         };
+        let is_up = shared.state == State::Running && shared.problem.0.is_none();
         drop(shared);
         send(writer, &SupervisorFrame::Notice(Notice::State(Box::new(report))));
+        // A real supervisor sends no new report when a service passes its first check.
+        if is_up {
+            let notice = Notice::ServiceUp { service: "web".to_owned(), addr: String::new() };
+            send(writer, &SupervisorFrame::Notice(notice));
+        }
     }
 }
 

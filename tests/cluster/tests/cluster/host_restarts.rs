@@ -23,7 +23,7 @@ const LEDGER: &str = "ledger";
 const FRONT: &str = "front";
 /// It belongs to a team, and serves what it has read from the team's database server at its start.
 const SHOP: &str = "shop";
-const SHOP_SCRIPT: &str = "set -e; /usr/lib/postgresql/*/bin/psql -At -c 'TABLE kept' >/tmp/ledger; \
+const SHOP_SCRIPT: &str = "set -e; PGCONNECT_TIMEOUT=2 /usr/lib/postgresql/*/bin/psql -At -c 'TABLE kept' >/tmp/ledger; \
     echo $FLYNN_JOB_ID $EXTERNAL_IP >>/tmp/ledger; : >/tmp/ballast; exec /bin/test-apps ledger /tmp 0";
 /// The data in the volume and in the database.
 const DATA: &str = "kept4711";
