@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use host_job::Activity;
 use kit_backoff::Backoff;
 use kit_ids::JobId;
 use kit_tasks::Tasks;
-use host_job::Activity;
 use router_api::{Backend, Event, JobLoad};
 use tokio::sync::watch;
 

@@ -80,7 +80,8 @@ impl SimulatedHost {
     pub(super) fn has_volumes_of(&self, job: &host_api::Job) -> bool {
         let is_guarded = self.daemon.broken_rule != Some(BrokenRule::PendingRestartIsHidden);
         let alive = self.jobs.values();
-        let alive = alive.filter(|it| !it.status.has_ended() || (is_guarded && it.awaits_restart()));
+        let alive =
+            alive.filter(|it| !it.status.has_ended() || (is_guarded && it.awaits_restart()));
         let mut held = alive.flat_map(|active| &active.job.config.volumes);
         held.any(|held| job.config.volumes.iter().any(|bound| bound.volume == held.volume))
     }
