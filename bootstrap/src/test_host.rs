@@ -7,6 +7,7 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::routing::get;
+use controller_api::Artifact;
 use host_api::{ActiveJob, HostClient, Job, JobStatus, VolumeInfo};
 use kit_http::{ApiError, Json};
 use kit_ids::JobId;
@@ -27,6 +28,7 @@ pub(crate) struct HostState {
     /// The id of a volume that does not fit on the disk.
     pub(crate) too_large: String,
     pub(crate) tags: BTreeMap<String, String>,
+    pub(crate) images: BTreeMap<String, Artifact>,
     meta: Option<Value>,
 }
 
@@ -38,9 +40,11 @@ impl TestHost {
             )
         };
         let jobs = async |State(host): State<Self>| Json(host.lock().jobs.clone());
+        let images = async |State(host): State<Self>| Json(host.lock().images.clone());
         let mock = Self::default();
         let router = Router::new()
             .route("/host/status", get(status))
+            .route("/host/images", get(images))
             .route("/host/jobs", get(jobs))
             .route("/host/jobs/{id}", get(job).put(add_job).delete(stop_job))
             .route("/storage/volumes", get(volumes))

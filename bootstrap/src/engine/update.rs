@@ -183,19 +183,21 @@ async fn update_components(
     let verifiers = all.iter().filter(|step| keys::VERIFIERS.contains(&step.id));
     let verifiers = verifiers.filter(|_| mode == UpdateMode::Apply);
     let mut skipped_apps = Vec::new();
+    // Another host's optional image may have an earlier version.
+    let this_host = &hosts[..1];
     for step in all.iter().chain(verifiers) {
         if matches!(&step.action, Action::AddRoute(route) if skipped_apps.contains(&route.app)) {
             continue;
         }
         // Only the engine's app stores its password, so without the app this step would be new on every host.
         if let Some(engine) = step.id.strip_suffix("-password")
-            && actions::missing_optional_image(engine, hosts).await.map_err(failed)?.is_some()
+            && actions::missing_optional_image(engine, this_host).await.map_err(failed)?.is_some()
         {
             continue;
         }
         if let Action::DeployApp(spec) = &step.action {
             if let Some(reason) =
-                actions::missing_optional_image(spec.image, hosts).await.map_err(failed)?
+                actions::missing_optional_image(spec.image, this_host).await.map_err(failed)?
             {
                 // It matters only if the cluster has had the image, and may have servers that run it.
                 if record.is_done(step.id) && !updated.skipped.contains(&reason) {

@@ -35,7 +35,7 @@ pub(crate) async fn name_conflict(
     Ok(conflict(spec, &apps, &client.providers().await.map_err(failed())?))
 }
 
-/// Why the steps of an engine or a template are skipped, if its image is optional and the first of the hosts lacks it.
+/// Why the steps of an engine or a template are skipped, if its image is optional and all of `hosts` lack it.
 pub(crate) async fn missing_optional_image(
     name: &str,
     hosts: &[Host],
@@ -43,7 +43,7 @@ pub(crate) async fn missing_optional_image(
     if !OPTIONAL_PARTS.contains(&name) {
         return Ok(None);
     }
-    match image(name, hosts.get(..1).unwrap_or_default()).await {
+    match image(name, hosts).await {
         Err(ActionError::NoImage(_)) => Ok(Some(format!(
             "this host lacks the optional image {name}: to install it, run `flynn-host update --add {name}`"
         ))),
@@ -179,6 +179,20 @@ mod tests {
 
     use super::*;
     use crate::steps::Action;
+    use crate::test_host::TestHost;
+
+    /// In a restore, only the host with the backup has the optional parts, and hosts are ordered by their addresses.
+    #[tokio::test]
+    async fn a_bootstrap_takes_an_optional_image_from_any_host() {
+        let tasks = kit_tasks::Tasks::root("test");
+        let (_, first) = TestHost::start(&tasks, "host1", "127.0.0.1:0").await;
+        let (mock, second) = TestHost::start(&tasks, "host2", "127.0.0.1:0").await;
+        mock.lock().images.insert("mariadb".to_owned(), Artifact::default());
+        let hosts = [first, second];
+        assert_eq!(missing_optional_image("mariadb", &hosts).await.unwrap(), None);
+        let reason = missing_optional_image("mongodb", &hosts).await.unwrap().unwrap();
+        assert!(reason.ends_with("run `flynn-host update --add mongodb`"), "{reason}");
+    }
 
     #[test]
     fn an_engine_never_takes_over_another_app_or_provider() {
