@@ -37,6 +37,9 @@ struct Built {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Imported {
     files: Vec<SourceFile>,
+    /// The layer that each file became.
+    #[serde(default)]
+    layer_ids: Vec<String>,
     manifest: String,
 }
 
@@ -66,26 +69,38 @@ pub async fn import_all(
         if is_imported(known.get(&built.name), &files, store, images, &built.name)? {
             continue;
         }
-        let is_complete = all.is_empty();
         let imported = layers(store, built.layers, origin, &mut copied).await?;
+        let layer_ids = Vec::from_iter(imported.iter().map(|layer| layer.id.clone()));
+        if origin == Origin::Packages {
+            refuse_damaged(&known, &files, &layer_ids)?;
+        }
         all.retain(|below| imported.iter().all(|layer| layer.id != below.id));
         all.extend(imported);
         let image = Image::of_layers(&built.name, &all, url);
         let manifest = image.manifest_id().unwrap_or_default();
-        // A linked layer that was damaged in the store is damaged in its package too.
-        let is_damaged = |old: &Imported| old.files == files && old.manifest != manifest;
-        anyhow::ensure!(
-            !(origin == Origin::Packages
-                && is_complete
-                && known.get(&built.name).is_some_and(is_damaged)),
-            "a layer of the image {} is damaged: reinstall the package that `dpkg --verify` reports",
-            built.name
-        );
         stdout(&format!("imported {} {manifest}\n", built.name));
         keep_replaced(images, &image)?;
         images.put(image)?;
-        known.insert(built.name, Imported { files, manifest });
+        known.insert(built.name, Imported { files, layer_ids, manifest });
         write_record(record, &known)?;
+    }
+    Ok(())
+}
+
+/// A linked layer that was damaged in the store is damaged in its package too. It would get a new digest, and so reach
+/// the other hosts as a valid layer.
+fn refuse_damaged(
+    known: &BTreeMap<String, Imported>,
+    files: &[SourceFile],
+    layer_ids: &[String],
+) -> anyhow::Result<()> {
+    let earlier = known.values().flat_map(|image| image.files.iter().zip(&image.layer_ids));
+    for (file, id) in earlier {
+        anyhow::ensure!(
+            files.iter().zip(layer_ids).all(|new| new.0 != file || new.1 == id),
+            "the layer {} is damaged: reinstall the package that `dpkg --verify` reports",
+            file.path.display()
+        );
     }
     Ok(())
 }
@@ -334,8 +349,11 @@ mod tests {
         // The repair that `flynn-host doctor` suggests.
         fs::write(&stored, "LAYER").unwrap();
         fs::remove_file(&stored).unwrap();
-        let error = host.import("layer", "").await.unwrap_err().to_string();
-        assert!(error.starts_with("a layer of the image image is damaged"), "{error}");
+        // An update changes the programs' layer, and keeps the Debian layer.
+        for (layers, installed) in [("layer", ""), ("layer programs", "programs")] {
+            let error = host.import(layers, installed).await.unwrap_err().to_string();
+            assert!(error.contains("built/layer is damaged"), "{error}");
+        }
         fs::remove_file(host.path("layer")).unwrap();
         assert_eq!(host.import("layer", "layer").await.unwrap(), [stored]);
     }
