@@ -8,6 +8,7 @@ use host_api::Architecture;
 use operator::{OPTIONAL_PARTS, OtherHosts, format_error, hinted, stdout};
 
 use super::dpkg::{self, Package};
+use super::plan::Pending;
 use super::release::{DOWNLOADS, is_continuation, lock_downloads};
 use super::source::{Download, Source};
 use crate::start;
@@ -155,7 +156,13 @@ async fn install(names: &[&str], is_local: bool, data_dir: &Path) -> anyhow::Res
         stdout(&format!("downloading {list}\n"));
         let download = source.download(&version, Path::new(DOWNLOADS))?;
         let packages = fetch(&download, names)?;
-        super::install(&packages, is_local, data_dir, async |_: &Path, _: &Path| Ok(())).await
+        let installation =
+            super::install(&packages, is_local, data_dir, async |_: &Path, _: &Path| Ok(()));
+        if is_local {
+            return installation.await;
+        }
+        // Once this host has a package, nothing else shows that the others have its previous version.
+        Pending::new(data_dir).during(&version, installation).await
     };
     installed.await.with_context(|| format!("cannot add {list}"))
 }

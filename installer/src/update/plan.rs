@@ -71,6 +71,19 @@ impl Pending {
             .with_context(|| format!("cannot write {}", self.0.display()))
     }
 
+    /// Awaits `installation`. If this process is killed meanwhile, the next update completes `version` on all hosts.
+    pub(super) async fn during(
+        &self,
+        version: &str,
+        installation: impl Future<Output = anyhow::Result<()>>,
+    ) -> anyhow::Result<()> {
+        if self.read().is_some() {
+            return installation.await;
+        }
+        self.write(version)?;
+        installation.await.and(self.remove())
+    }
+
     pub(super) fn remove(&self) -> anyhow::Result<()> {
         unless_missing(fs::remove_file(&self.0))
             .with_context(|| format!("cannot remove {}", self.0.display()))
@@ -138,5 +151,20 @@ mod tests {
         for text in ["", "v0.4.0", "../1", "1 2", "1/2", "-1"] {
             assert!(parse_version(text).is_err(), "{text}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_installation_is_pending_until_it_returns_and_keeps_an_earlier_mark() {
+        let dir = tempfile::tempdir().unwrap();
+        let pending = Pending::new(dir.path());
+        let expect = async |version: &str| {
+            assert_eq!(pending.read().as_deref(), Some(version));
+            Ok(())
+        };
+        pending.during("0.6.0", expect("0.6.0")).await.unwrap();
+        assert_eq!(pending.read(), None);
+        pending.write("0.7.0").unwrap();
+        pending.during("0.6.0", expect("0.7.0")).await.unwrap();
+        expect("0.7.0").await.unwrap();
     }
 }
