@@ -45,15 +45,19 @@ async fn a_volume_of_the_same_name_in_another_app_replaces_none() {
 async fn a_version_of_a_missing_optional_part_is_not_replaced_by_another() {
     let world = World::start().await;
     let _default = world.team_server("default", "17").await;
-    let yaml = "services: {db: {image: 'postgres:15'}, web: {image: 'shop:1', environment: ['URL=postgres://db/postgres']}}";
+    let yaml = "
+services:
+  db: {image: 'postgres:15', environment: {POSTGRES_PASSWORD: s3cr3t-value}}
+  web: {image: 'shop:1', environment: {URL: 'postgres://postgres:s3cr3t-value@db/postgres'}}
+";
     let managed = ComposeSource { managed: ["db".to_owned()].into(), ..source(yaml) };
     let error = run(&world.api(), "shop", &ComposeRequest::up(managed.clone())).await.error;
     assert!(format!("{error:?}").contains("flynn-host update --add postgres15"), "{error:?}");
     assert_eq!(world.count("resources").await, 0);
 
-    let (server, _provider) = world.team_server("default", "15").await;
+    let (_, provider) = world.team_server("default", "15").await;
     world.apply(&ComposeRequest::up(managed)).await;
-    assert!(world.current("web").await.env["URL"].contains(&server));
+    assert_eq!(provider.databases().len(), 1);
 }
 
 #[tokio::test]
