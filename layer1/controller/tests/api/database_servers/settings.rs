@@ -1,6 +1,6 @@
 //! The settings of servers, and the problem of a server that ran out of memory.
 
-use controller_api::{OperationStatus, ServerSettings, ServerSettingsChange};
+use controller_api::{JobState, OperationStatus, ServerSettings, ServerSettingsChange};
 
 use super::*;
 
@@ -144,6 +144,12 @@ async fn a_kill_for_memory_is_reported_with_the_next_step() {
         driver.lock()["oom_kill_age"] = json!(age);
         assert_eq!(is_reported().await, is_recent);
     }
+    // Until then, the scheduler's reports would replace the error.
+    let is_up = async || {
+        let jobs = api.jobs(&name).await.unwrap();
+        jobs.iter().any(|job| job.process_type == "postgres" && job.state == Some(JobState::Up))
+    };
+    fixture::eventually("the server's job is up", is_up).await;
     cluster.sql("UPDATE jobs SET host_error = 'killed: out of memory (limit 1 GB)' WHERE type = 'postgres'").await;
     assert!(is_reported().await);
 }
