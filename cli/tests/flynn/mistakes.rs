@@ -29,7 +29,7 @@ async fn invalid_input_gets_an_error_and_a_hint() {
         ("-a nosuch env", "error: app \"nosuch\" not found"),
         (
             "-a demo resource add mysql",
-            "error: unknown provider \"mysql\" (available: postgres). To install it, run on a host: \
+            "error: unknown provider \"mysql\" (available: postgres). To install MySQL, run on a host: \
              flynn-host update --add mariadb",
         ),
         ("-a demo resource add redis", "error: unknown provider \"redis\" (available: postgres)"),

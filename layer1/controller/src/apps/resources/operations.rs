@@ -217,13 +217,13 @@ pub(crate) async fn find_provider(db: &impl GenericClient, name: &str) -> Result
 
 /// The end of an error about a missing provider, or a missing version of one: how to install it, if it is an optional part.
 pub(crate) fn install_hint(provider: &str, version: Option<&str>) -> String {
-    let part = match (provider, version) {
-        ("mysql", None) => "mariadb",
-        ("mongodb", None) => "mongodb",
-        ("postgres", Some("15")) => "postgres15",
+    let (name, part) = match (provider, version) {
+        ("mysql", None) => ("MySQL", "mariadb"),
+        ("mongodb", None) => ("MongoDB", "mongodb"),
+        ("postgres", Some("15")) => ("PostgreSQL 15", "postgres15"),
         _ => return String::new(),
     };
-    format!(". To install it, run on a host: flynn-host update --add {part}")
+    format!(". To install {name}, run on a host: flynn-host update --add {part}")
 }
 
 /// Refuses missing fields and those of other kinds, and normalizes the name.

@@ -4,7 +4,7 @@
 //! and that operation moves the other services too (`worker::operation::switch`). `up` never moves a service that uses
 //! another database, and creates no empty one in place of a removed one, unless its request says so.
 
-use compose_plan::Service;
+use compose_plan::{Database, Service};
 use controller_api::resource_variables::{self as variables, MIN_GENERATED_LENGTH};
 use controller_api::{DatabaseEngine, OperationKind, OperationRequest, Release, Resource};
 use kit_pg::GenericClient;
@@ -15,6 +15,24 @@ use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
+
+/// The version of a new database: that of its image if the cluster offers it, and otherwise the default. Fails if the
+/// cluster lacks only the version's optional part.
+pub(crate) async fn new_version(
+    db: &impl GenericClient,
+    database: &Database,
+) -> Result<Option<String>> {
+    let Some(version) = database.version.map(|it| it.to_string()) else { return Ok(None) };
+    let templates = store::team_servers::templates(db, &database.provider).await?;
+    if templates.iter().any(|it| it.database_version() == Some(version.as_str())) {
+        return Ok(Some(version));
+    }
+    let hint = resources::operations::install_hint(&database.provider, Some(&version));
+    if hint.is_empty() || templates.is_empty() {
+        return Ok(None);
+    }
+    Err(Error::invalid(format!("version {version} is not available{hint}")))
+}
 
 /// The resource of a service. Without a record, as for a new service or one from 0.4.0, it is the one that is in use.
 pub(super) async fn find(

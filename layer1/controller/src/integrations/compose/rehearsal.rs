@@ -244,10 +244,15 @@ impl Rehearsal<'_, '_> {
             return Ok(());
         }
         self.members = project::members(self.change.tx(), &group.id).await?;
-        for name in order.target.desired.databases.keys() {
+        for (name, database) in &order.target.desired.databases {
             let member = self.members.get(name);
+            let is_new = member.is_some_and(|it| it.database.is_none());
             if let Some(text) = member.and_then(|it| databases::loss(&self.members, it)) {
                 self.detach(name, &text);
+            }
+            if is_new && order.action == ComposeAction::Up {
+                let version = databases::new_version(self.change.tx(), database).await;
+                self.check(name, version)?;
             }
         }
         Ok(())

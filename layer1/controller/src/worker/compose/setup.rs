@@ -86,8 +86,7 @@ impl Run<'_> {
                     }
                     let caller = self.caller(change.tx()).await?;
                     let mut request = OperationRequest::new(OperationKind::Add, &database.provider);
-                    request.options.version =
-                        choose_version(change, &database.provider, database.version).await?;
+                    request.options.version = databases::new_version(change.tx(), database).await?;
                     let queued =
                         operations::queue(change, &caller, &self.author(), &member.app, request)
                             .await?;
@@ -174,18 +173,4 @@ impl Run<'_> {
         self.note_step(&route.service, format!("{verb} the route {}", route.label()));
         self.operation.progress.changed.insert(route.service.clone());
     }
-}
-
-/// The version of a new database: that of its image if the cluster offers it, and otherwise the default. A version whose
-/// optional part is missing is requested too, so that the error names the command that installs it.
-async fn choose_version(
-    change: &Change<'_>,
-    provider: &str,
-    image_version: Option<u32>,
-) -> Result<Option<String>> {
-    let Some(version) = image_version.map(|it| it.to_string()) else { return Ok(None) };
-    let templates = store::team_servers::templates(change.tx(), provider).await?;
-    let is_offered = templates.iter().any(|it| it.database_version() == Some(version.as_str()));
-    let is_installable = !operations::install_hint(provider, Some(&version)).is_empty();
-    Ok((is_offered || (is_installable && !templates.is_empty())).then_some(version))
 }

@@ -51,9 +51,8 @@ services:
   web: {image: 'shop:1', environment: {URL: 'postgres://postgres:s3cr3t-value@db/postgres'}}
 ";
     let managed = ComposeSource { managed: ["db".to_owned()].into(), ..source(yaml) };
-    let error = run(&world.api(), "shop", &ComposeRequest::up(managed.clone())).await.error;
-    assert!(format!("{error:?}").contains("flynn-host update --add postgres15"), "{error:?}");
-    assert_eq!(world.count("resources").await, 0);
+    let refusals = refusals(&world.plan(&ComposeRequest::up(managed.clone())).await);
+    assert!(refusals.contains("flynn-host update --add postgres15"), "{refusals}");
 
     let (_, provider) = world.team_server("default", "15").await;
     world.apply(&ComposeRequest::up(managed)).await;
