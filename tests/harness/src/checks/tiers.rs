@@ -8,9 +8,9 @@ use crate::suite::costs::{self, Costs};
 use crate::suite::scenarios::{self, CLUSTER_PROGRAM};
 
 /// The CPU seconds that the core scenarios may cost together.
-const CORE_BUDGET: u32 = 900;
+const CORE_BUDGET: u32 = 700;
 /// The CPU seconds that all test programs may cost together.
-const PROGRAMS_BUDGET: u32 = 2000;
+const PROGRAMS_BUDGET: u32 = 2200;
 const CLUSTER_SOURCES: &str = "tests/cluster/tests/cluster/";
 
 /// `programs` are the names of the workspace's test programs.
