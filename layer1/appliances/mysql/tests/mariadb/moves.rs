@@ -184,13 +184,14 @@ async fn check_abandoned_import(platform: &Platform) {
     platform.http.delete(&path).await.unwrap();
 }
 
-/// An export that is not read stays in the table `b`, which is larger than all buffers.
+/// An export that is not read stays in the table `b`, whose 80 MB of hexadecimal text exceed all buffers. Linux grows the
+/// receive buffer of a reused connection to as much as 32 MiB, and the provider and its client hold about 20 MB more.
 async fn check_rehearsal(platform: &Platform) {
     let app = platform.create().await;
     query(
         &app,
         "CREATE TABLE a (n int); CREATE TABLE c (n int); CREATE TABLE d (n int); \
-         CREATE TABLE b (n int, data mediumblob) SELECT REPEAT('x', 1000000) AS data FROM seq_1_to_16",
+         CREATE TABLE b (n int, data mediumblob) SELECT REPEAT('x', 1000000) AS data FROM seq_1_to_40",
     );
     let start = async || {
         let export = platform.provider.export(&app, CopyMode::Rehearsal).await.unwrap();
@@ -214,7 +215,7 @@ async fn check_rehearsal(platform: &Platform) {
 
     let data = start().await;
     session.execute("ALTER TABLE b ADD m int").await.unwrap();
-    let error = data.try_collect::<Vec<_>>().await.unwrap_err();
+    let error = data.map_ok(drop).try_collect::<()>().await.unwrap_err();
     assert_eq!(error.api().unwrap().reason(), Some(REASON_YIELDED), "{error}");
 }
 
