@@ -4,10 +4,11 @@
 //! name server runs in the caller: it resolves the allowed names with the machine's resolver, and adds their addresses
 //! to that set. No other name is looked up, so DNS queries do not leave either.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use anyhow::Context as _;
 use hickory_proto::op::{Message, MessageType, ResponseCode};
@@ -50,7 +51,7 @@ const REGISTRIES: [&str; 24] = [
     "static.rust-lang.org",
     "sum.golang.org",
 ];
-/// A slow lookup delays only one of them.
+/// While one waits for a lookup, the others can refuse names.
 const THREADS: usize = 4;
 const MAX_REPORTED_NAMES: usize = 20;
 /// So many fit into a response of 512 bytes.
@@ -64,6 +65,7 @@ pub(super) struct Downloads {
     ports: BTreeSet<u16>,
     namespace: PathBuf,
     resolve: fn(&str) -> Vec<Ipv4Addr>,
+    resolved: Mutex<BTreeMap<String, (Instant, Vec<Ipv4Addr>)>>,
     refused: Mutex<BTreeSet<String>>,
 }
 
@@ -83,8 +85,14 @@ impl Downloads {
             allowed.insert(name.to_ascii_lowercase());
             ports.extend(port.parse::<u16>());
         }
-        let namespace = namespace.to_owned();
-        Self { allowed, ports, namespace, resolve: resolve_on_machine, refused: Mutex::default() }
+        Self {
+            allowed,
+            ports,
+            namespace: namespace.to_owned(),
+            resolve: resolve_on_machine,
+            resolved: Mutex::default(),
+            refused: Mutex::default(),
+        }
     }
 
     /// Installs the firewall and starts the name server.
@@ -156,13 +164,28 @@ impl Downloads {
 
     fn lookup(&self, name: &str) -> Vec<Ipv4Addr> {
         if self.allowed.contains(name) || self.allowed.contains("*") {
-            return (self.resolve)(name);
+            return self.resolve_cached(name);
         }
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         if refused.len() < MAX_REPORTED_NAMES {
             refused.insert(name.to_owned());
         }
         Vec::new()
+    }
+
+    /// Sends one lookup at a time, and keeps its result for the TTL. Some resolvers drop queries that arrive in a burst. Each
+    /// of those blocks a thread for seconds, while the clients' retries form the next burst.
+    fn resolve_cached(&self, name: &str) -> Vec<Ipv4Addr> {
+        let mut resolved = self.resolved.lock().unwrap_or_else(PoisonError::into_inner);
+        resolved.retain(|_, (time, _)| time.elapsed().as_secs() < u64::from(TTL_SECONDS));
+        if let Some((_, addresses)) = resolved.get(name) {
+            return addresses.clone();
+        }
+        let addresses = (self.resolve)(name);
+        if !addresses.is_empty() {
+            resolved.insert(name.to_owned(), (Instant::now(), addresses.clone()));
+        }
+        addresses
     }
 
     fn permit(&self, addresses: &[Ipv4Addr]) -> anyhow::Result<()> {
@@ -200,6 +223,7 @@ fn inside<T: Send>(
 #[cfg(test)]
 mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
+    use std::sync::atomic::{AtomicUsize, Ordering};
     use std::time::Duration;
 
     use hickory_proto::op::{OpCode, Query};
@@ -262,5 +286,23 @@ mod tests {
         };
         inside(namespace, check).unwrap();
         assert_eq!(downloads.refused(), ["s3.amazonaws.com"]);
+    }
+
+    #[test]
+    fn concurrent_queries_share_a_lookup_unless_it_fails() {
+        static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+        let resolve = |_: &str| match LOOKUPS.fetch_add(1, Ordering::SeqCst) {
+            0 => Vec::new(),
+            _ => vec![REGISTRY],
+        };
+        let downloads = Downloads::with_hosts(Path::new("unused"), std::iter::empty());
+        let downloads = Downloads { resolve, ..downloads };
+        assert!(downloads.lookup("pypi.org").is_empty());
+        std::thread::scope(|scope| {
+            for _ in 0..THREADS {
+                scope.spawn(|| assert_eq!(downloads.lookup("pypi.org"), [REGISTRY]));
+            }
+        });
+        assert_eq!(LOOKUPS.load(Ordering::SeqCst), 2);
     }
 }
