@@ -1,9 +1,10 @@
 //! `up` and `down`, interrupted in every stage. A canceled one keeps what it has done, and the same command completes it.
 
 use controller_api::{ComposeRequest, ComposeSource};
+use fixture::eventually;
 
 use super::world::{SHOP, World, changes, down, follow, run, source, steps};
-use crate::stages::{Rounds, Tier};
+use crate::stages::{Rounds, TRAPPED, Tier};
 
 const SERVICES: [&str; 4] = ["cache", "db", "migrate", "web"];
 
@@ -54,6 +55,32 @@ async fn every_stage_of_up() {
 #[tokio::test]
 async fn every_commit_of_up() {
     interrupt_up(Tier::Commits).await;
+}
+
+/// The rounds reach this point only by chance, because the run's commits are not those of the operation.
+#[tokio::test]
+async fn a_job_that_a_killed_worker_has_not_sent_runs_once() {
+    let world = World::start().await;
+    let api = world.api();
+    let lock = world.database.pool().client().await.unwrap();
+    let trap = "CREATE FUNCTION trap() RETURNS trigger LANGUAGE plpgsql AS \
+          $$ BEGIN PERFORM pg_advisory_xact_lock(7); RETURN NEW; END $$; \
+        CREATE TRIGGER trap BEFORE UPDATE ON runs FOR EACH ROW WHEN (NEW.job_id IS NOT NULL) EXECUTE FUNCTION trap(); \
+        SELECT pg_advisory_lock(7)";
+    lock.batch_execute(trap).await.unwrap();
+    let started = api.start_compose("shop", &up()).await.unwrap();
+    eventually("the worker stores the job's ID", async || world.count(TRAPPED).await > 0).await;
+    let jobs = world.host.jobs().len();
+    world.kill_worker().await;
+    lock.batch_execute("SELECT pg_advisory_unlock(7)").await.unwrap();
+    let stored = "runs WHERE job_id IS NOT NULL";
+    eventually("the ID is committed", async || world.count(stored).await == 1).await;
+    assert_eq!(world.host.jobs().len(), jobs);
+
+    world.sql("UPDATE runs SET check_at = now()").await;
+    world.start_worker().await;
+    assert_eq!(follow(&api, started).await.error, None);
+    assert_eq!(world.host.jobs().len(), jobs + 1);
 }
 
 #[tokio::test]

@@ -12,6 +12,7 @@ use controller_api::{
 };
 use fixture::{DEADLINE, FakeBuilder, TestCluster};
 use host_api::{ActiveJob, JobStatus, LogLine, LogPage};
+use kit_http::ApiError;
 use parking_lot::Mutex;
 use serde_json::json;
 
@@ -56,11 +57,17 @@ impl World {
         let cluster = TestCluster::start().await;
         let exit_status = Arc::new(Mutex::new(Some(0)));
         let (host, status) = (cluster.host.clone(), exit_status.clone());
+        let pool = cluster.database.pool().clone();
         let job = async move |uri: http::Uri| {
             let id = uri.path().rsplit('/').next().unwrap();
             let job = host.jobs().into_iter().find(|job| job["id"] == id);
-            // The fake scheduler's jobs are on no host.
             let is_one_off = job.is_some();
+            // The fake scheduler's jobs are on no host, but that of a run exists only once it has been sent.
+            let db = pool.client().await.unwrap();
+            let runs = db.query("SELECT 1 FROM runs WHERE job_id = $1", &[&id]).await.unwrap();
+            if !is_one_off && !runs.is_empty() {
+                return Err(ApiError::object_not_found("host: unknown job"));
+            }
             let job = job.unwrap_or_else(|| json!({"id": id}));
             let mut job: ActiveJob =
                 serde_json::from_value(json!({"job": job, "status": 1})).unwrap();
@@ -68,7 +75,7 @@ impl World {
                 job.status = if status == 0 { JobStatus::Done } else { JobStatus::Crashed };
                 job.exit_status = Some(status);
             }
-            Json(job)
+            Ok(Json(job))
         };
         let output = async || {
             let lines = vec![LogLine { msg: "no such table".to_owned(), ..LogLine::default() }];

@@ -36,7 +36,7 @@ const TRAP: &str = "CREATE TABLE commits (number serial, stage text); CREATE SEQ
         IF armed.fails THEN RAISE serialization_failure; END IF; \
         PERFORM pg_advisory_xact_lock(7); \
       END IF; END IF; RETURN NEW; END $$";
-const TRAPPED: &str = "pg_locks JOIN pg_database ON pg_database.oid = database \
+pub(crate) const TRAPPED: &str = "pg_locks JOIN pg_database ON pg_database.oid = database \
     WHERE datname = current_database() AND locktype = 'advisory' AND objid = 7 AND NOT granted";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
