@@ -25,8 +25,10 @@ use crate::support::{DEADLINE, serve};
 
 /// Fields that a viewer of the team cannot read, and that are not secret. Each line is a type with its fields.
 const NOT_SECRET: &str = "
+    AppDescription name source
     Artifact uri layer_url_template
     BackupOutcome id location missing error
+    CloneRequest name
     InvitationAcceptance name
     Login email name
     NewCopy path
@@ -50,7 +52,7 @@ const OTHER_SECRETS: &str = r#"
 /// If the controller refuses these, the test has stopped reaching the fields that matter.
 const MUST_BE_ACCEPTED: &str = "CommandCheck.command EnvChange.references EnvChange.set HealthCheck.command Mount.data \
                                 NewDrain.url NewHealthCheck.headers NewSchedule.command ProcessType.args RunSettings.command \
-                                ComposeSource.variables";
+                                ComposeSource.variables AppDescription.env DescribedDrain.url";
 
 /// The servers that the cases name. The test's own takes their place.
 const SERVERS: [&str; 5] =
