@@ -6,7 +6,7 @@ use sha2::{Digest as _, Sha256};
 use super::tree::Tree;
 
 /// The migrations of the latest release, in the format of sha256sum(1).
-const RELEASED: &str = "tests/data/ee235db6/migrations.sha256";
+const RELEASED: &str = "tests/data/5ead6789/migrations.sha256";
 
 /// Every released migration that was changed or removed.
 pub(super) fn changed(tree: &Tree) -> Vec<String> {
