@@ -21,6 +21,8 @@ packs=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$packs/lib/workspace.sh"
 # shellcheck source=tool-versions.sh
 . "$packs/lib/tool-versions.sh"
+# shellcheck source=concurrency-profile.sh
+. "$packs/lib/concurrency-profile.sh"
 # shellcheck source=sqlite.sh
 . "$packs/lib/sqlite.sh"
 

@@ -19,7 +19,7 @@ in_python() {
 # The default command without the address and limits, or the reason why there is none.
 start() {
   in_python 'find_app; install_server >/dev/null; if [ "$kind" = problem ]; then echo "$target"; else default_command; fi' |
-    sed -E 's/ --(bind|host|port|limit[a-z_-]+|threads|server\.[a-z]+) [^ ]+//g; s/\$\{PYTHONPATH[^}]*\}//'
+    sed -E 's/ --(bind|host|port|limit[a-z_-]+|server\.[a-z]+) [^ ]+//g; s/\$\{PYTHONPATH[^}]*\}//'
 }
 
 placeholder() { put "$1" 'def main():' '    print("Hello")' 'if __name__ == "__main__":' '    main()'; }

@@ -253,6 +253,11 @@ fn python_apps_get_start_commands() {
 }
 
 #[test]
+fn servers_get_processes_and_threads() {
+    run_suite("concurrency.sh");
+}
+
+#[test]
 fn rails_and_laravel_get_their_defaults() {
     run_suite("rails_laravel.sh");
 }

@@ -137,6 +137,20 @@ check_migrations() {
   fi
 }
 
+# A slow download occupies one of Puma's threads. It has 5 by default, and 3 with the configuration that Rails generates.
+puma_threads=12
+
+# Active Record needs a connection for each thread, and has a pool of 5 unless the app's settings say otherwise.
+has_connection_pool() { [ -f config/database.yml ] || grep -qs '^    activerecord (' Gemfile.lock; }
+
+# Prints the start of the default command of a Rails app. The variable is not in the profile, because Sidekiq reads it too.
+rails_threads() {
+  if grep -qs '^[^#]*RAILS_MAX_THREADS' config/database.yml ||
+    ! grep -qE '^[^#]*(rails/all|active_record/railtie)' config/application.rb; then
+    echo "RAILS_MAX_THREADS=\${RAILS_MAX_THREADS:-$puma_threads} "
+  fi
+}
+
 write_profile() {
   mkdir -p .profile.d
   cat >.profile.d/ruby.sh <<PROFILE
@@ -145,6 +159,10 @@ export BUNDLE_WITHOUT="\${BUNDLE_WITHOUT:-development:test}" BUNDLE_APP_CONFIG=/
 export RACK_ENV="\${RACK_ENV:-production}" RAILS_ENV="\${RAILS_ENV:-production}"
 export RAILS_SERVE_STATIC_FILES="\${RAILS_SERVE_STATIC_FILES:-enabled}" RAILS_LOG_TO_STDOUT="\${RAILS_LOG_TO_STDOUT:-enabled}"
 PROFILE
+  remove_node_concurrency_profile
+  if ! has_connection_pool; then
+    echo "export PUMA_MAX_THREADS=\"\${PUMA_MAX_THREADS:-\${MAX_THREADS:-$puma_threads}}\"" >>.profile.d/ruby.sh
+  fi
   # Thruster listens on port 80 by default, and passes 3000 to the server as its PORT. A command may use that port itself.
   if [[ $(web_command .) = *thrust* && $(web_command .) != *'$'?('{')PORT* ]] && ! has_old_defaults; then
     echo '[ "${PORT:-3000}" = 3000 ] || export HTTP_PORT="${HTTP_PORT:-$PORT}"' >>.profile.d/ruby.sh

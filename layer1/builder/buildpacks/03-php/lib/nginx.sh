@@ -46,6 +46,8 @@ http {
   large_client_header_buffers 4 64k;
   fastcgi_buffer_size 64k;
   fastcgi_buffers 8 64k;
+  # nginx cuts a response off if its file does not fit in the job's temporary disk.
+  fastcgi_max_temp_file_size 4m;
   fastcgi_read_timeout 300s;
   root "$DOCUMENT_ROOT";
   index index.php index.html index.htm;

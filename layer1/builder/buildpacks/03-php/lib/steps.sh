@@ -54,7 +54,8 @@ install_servers() {
   bin=$(jq -r '.config["bin-dir"] // "\(.config["vendor-dir"] // "vendor")/bin"' composer.json 2>/dev/null || true)
   bin=${bin:-vendor/bin}
   mkdir -p .flynn/php .profile.d "$bin"
-  cp "$here"/lib/{serve,nginx.sh,apache.sh} .flynn/php/
+  cp "$here"/lib/{serve,nginx.sh,apache.sh} "$packs/lib/web-concurrency.sh" .flynn/php/
+  remove_node_concurrency_profile
   document_root >.flynn/php/root
   for name in heroku-php-nginx heroku-php-apache2; do
     ln -sfn serve ".flynn/php/$name"

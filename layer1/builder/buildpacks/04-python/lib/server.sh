@@ -58,8 +58,6 @@ install_server() {
   echo "$build/$server_directory/lib" >"$(echo .venv/lib/python*/site-packages)/flynn_server.pth"
   find "$server_directory/bin" -type f -exec ln -srf -t .venv/bin {} +
   is_server_added=true
-  # Development servers use threads, so their replacement does too.
-  gunicorn+=' --threads 8'
 }
 
 # Usage: install_beside_venv PACKAGE. Layers cannot be nested, so what the package adds to .venv moves out of it.

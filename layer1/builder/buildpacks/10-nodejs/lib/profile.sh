@@ -2,7 +2,7 @@
 # Writes the environment of a Node.js app's jobs. Sourced by bin/compile.
 
 write_profile() {
-  local name value
+  local name value node_command='^$|(^|&& )([A-Z_]+=[^ ]* )*(node|npm|npx|yarn|pnpm|bun|bunx|pm2|pm2-runtime) [^&;]*$'
   mkdir -p .profile.d
   cat >.profile.d/nodejs.sh <<PROFILE
 export PATH="$programs:$build/node_modules/.bin:$root/node_modules/.bin:\$PATH"
@@ -19,6 +19,8 @@ PROFILE
   while read -r name value; do
     echo "export $name=\"\${$name:-$value}\""
   done < <(server_variables) >>.profile.d/nodejs.sh
+  # Node.js does not read the variable; an app that starts several processes does, with throng or pm2 for example.
+  if [[ $(web_command .) =~ $node_command ]]; then write_concurrency_profile '${WEB_MEMORY:-512}'; fi
   if [ -n "${FLYNN_EXPORT:-}" ]; then
     echo "export PATH=\"$programs:$build/node_modules/.bin:\$PATH\" npm_config_nodedir=\"$npm_config_nodedir\"" >"$FLYNN_EXPORT"
   fi
