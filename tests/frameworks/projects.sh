@@ -49,3 +49,12 @@ JS
   "$1" add react-router@latest @react-router/{node,serve}@latest isbot react react-dom
   "$1" add -D @react-router/dev@latest vite@latest
 }
+
+# The download goes through PHP, because only then does it occupy a PHP process.
+new_php_project() {
+  new_directory
+  echo '{}' >composer.json
+  write public/index.php <<<'<?php echo "Hello from PHP";'
+  write public/form.php <<<'<?php echo "Received ", filter_input(INPUT_POST, "name");'
+  write public/download.php <<<'<?php header("Content-Type: application/octet-stream"); readfile("large.bin");'
+}

@@ -12,6 +12,8 @@ const form = Astro.request.method === "POST" ? await Astro.request.formData() : 
 ASTRO
 }
 
+upload_options=(--form /form)
+
 check() {
   expect_page / 'Hello from Astro'
   expect_form /form name=Ada 'Received Ada'

@@ -12,10 +12,15 @@ import { Hono } from "hono";
 const app = new Hono();
 app.use("/static/*", serveStatic({ root: "./" }));
 app.get("/", (c) => c.html('<link rel="stylesheet" href="/static/style.css"><h1>Hello from Hono</h1>'));
+app.post("/form", async (c) => c.text(`Received ${(await c.req.parseBody()).name}`));
 serve({ fetch: app.fetch, port: Number(process.env.PORT ?? 3000) });
 TS
   npm install hono@latest @hono/node-server@latest
   npm install --save-dev typescript tsx @types/node
 }
+
+static_directory=static
+static_path=/static/
+upload_options=(--form /form)
 
 check() { expect_page / 'Hello from Hono'; }

@@ -5,6 +5,8 @@ generate() {
   echo 'release: npm run db:migrate' >Procfile
 }
 
+static_directory=static
+
 configure() { run_guide_command 'flynn resource add'; }
 
 check() {

@@ -5,6 +5,8 @@ generate() {
   pnpm install
 }
 
+static_directory=static
+
 check() {
   expect_page / 'SvelteKit'
   expect_form '/sverdle?/restart' '' Sverdle

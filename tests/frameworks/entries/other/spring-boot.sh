@@ -30,10 +30,17 @@ public class Demo {
 
   @org.springframework.web.bind.annotation.GetMapping("/old")
   String old() { return "redirect:" + ServletUriComponentsBuilder.fromCurrentContextPath().path("/").toUriString(); }
+
+  @org.springframework.web.bind.annotation.PostMapping("/form")
+  @org.springframework.web.bind.annotation.ResponseBody
+  String form(@org.springframework.web.bind.annotation.RequestParam("name") String name) { return "Received " + name; }
 }
 JAVA
   write_page src/main/resources/static / 'Hello from Spring Boot'
 }
+
+static_directory=src/main/resources/static
+upload_options=(--form /form)
 
 check() {
   expect_page / 'Hello from Spring Boot'

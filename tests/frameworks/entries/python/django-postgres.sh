@@ -3,6 +3,7 @@ generate() {
   run_guide_section Django
   run_guide_section "Django's ORM"
   run_guide_section 'Add a worker'
+  echo 'STATICFILES_DIRS = [BASE_DIR / "static"]' >>config/settings.py
   write config/tasks.py <<'PYTHON'
 from django.tasks import task
 
@@ -11,6 +12,11 @@ def add(a, b):
     return a + b
 PYTHON
 }
+
+static_directory=static
+static_path=/static/
+home_path=/admin/login/
+use_django_login_form
 
 configure() {
   run_guide_command 'flynn env set SECRET_KEY'

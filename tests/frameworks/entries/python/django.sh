@@ -4,7 +4,13 @@ generate() {
   pip install django
   pip freeze >requirements.txt
   django-admin startproject mysite .
+  echo 'STATICFILES_DIRS = [BASE_DIR / "static"]' >>mysite/settings.py
 }
+
+static_directory=static
+static_path=/static/
+home_path=/admin/login/
+use_django_login_form
 
 check() {
   expect_text / 'The install worked successfully'

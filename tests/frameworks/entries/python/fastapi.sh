@@ -6,8 +6,18 @@ generate() {
 
 from fastapi.staticfiles import StaticFiles
 app.mount("/static", StaticFiles(directory="static"))
+
+from fastapi import Form
+
+@app.post("/form")
+def form(name: str = Form()):
+    return f"Received {name}"
 PYTHON
 }
+
+static_directory=static
+static_path=/static/
+upload_options=(--form /form)
 
 check() {
   expect_text / 'Hello from FastAPI'

@@ -8,14 +8,23 @@ generate() {
   cat >>app.py <<'PYTHON'
 
 import os, sqlalchemy
+from flask import request
 engine = sqlalchemy.create_engine(os.environ["DATABASE_URL"])
 
 @app.get("/note")
 def note():
     with engine.connect() as connection:
         return connection.scalar(sqlalchemy.text("select body from notes"))
+
+@app.post("/form")
+def form():
+    return {"received": request.form["name"]}
 PYTHON
 }
+
+static_directory=static
+static_path=/static/
+upload_options=(--form /form)
 
 configure() { run_guide_command 'flynn resource add'; }
 

@@ -6,9 +6,13 @@ generate() {
   write app.py <<'PYTHON'
 import gradio as gr
 
+gr.set_static_paths(["static"])
 demo = gr.Interface(fn=lambda name: f"Hello {name}", inputs="text", outputs="text", title="Hello from Gradio")
 demo.launch()
 PYTHON
 }
+
+static_directory=static
+static_path=/gradio_api/file=static/
 
 check() { expect_page / 'Hello from Gradio'; }

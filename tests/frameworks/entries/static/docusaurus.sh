@@ -4,6 +4,8 @@ generate() {
   yarn install
 }
 
+static_directory=static
+
 check() {
   expect_page / 'Dinosaurs are cool'
   expect_text /docs/intro/ 'Tutorial Intro'

@@ -6,4 +6,6 @@ generate() {
   echo "theme = 'plain'" >>hugo.toml
 }
 
+static_directory=static
+
 check() { expect_page / 'My New Hugo'; }
