@@ -5,7 +5,7 @@
 concurrency_profile=.profile.d/WEB_CONCURRENCY.sh
 
 # Usage: write_concurrency_profile MEGABYTES_PER_PROCESS [MAXIMUM]. The job's shell expands the first argument.
-# Four processes with 12 connections each stay within the 100 of a shared database server, even during a deployment.
+# With four processes of 12 connections, a job and its replacement stay within the 100 of a shared database server.
 write_concurrency_profile() {
   mkdir -p .profile.d
   {

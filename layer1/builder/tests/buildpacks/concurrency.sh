@@ -82,6 +82,8 @@ not valid Python|2
 todos = []\ndef add(todo):\n todos.append(todo)|1
 users: dict[str, int] = {}\nasync def add(name):\n users[name] = 1|1
 visits = 0\ndef index():\n global visits\n visits += 1|1
+with app.app_context():\n db.create_all()|1
+threading.Thread(target=poll).start()|1
 app.secret_key = os.urandom(24)|1
 @app.websocket("/chat")\ndef chat(): pass|1
 CASES
@@ -90,12 +92,40 @@ CASES
   same "$(python_workers)" 1
   contains "$(cat "$TMPDIR/output")" 'because the app changes the global variable items'
   put Procfile 'web: gunicorn app:app'
+  same "$(python_workers)" 1
+  put Procfile 'web: gunicorn -w $WEB_CONCURRENCY app:app'
   same "$(python_workers) $(FLYNN_DEFAULTS=0.5 python_workers)" '2 1'
   mkdir "$site/APScheduler-3.11.0.dist-info"
   same "$(python_workers)" 1
 }
 
+test_uvicorn_gets_workers_only_if_it_reports_their_failure() {
+  mkdir -p "$site/uvicorn-0.49.1.dist-info"
+  same "$(python_workers 'uvicorn main:app') $(python_workers)" '1 2'
+  mv "$site"/uvicorn-{0.49.1,0.50.0}.dist-info
+  same "$(python_workers 'uvicorn main:app')" 2
+}
+
+test_php_reserves_the_apps_memory_limit() {
+  mkdir -p .flynn/php
+  put .flynn/php/root .
+  cp "$packs/03-php/lib/serve" .flynn/php/
+  with_limit 1024 "$packs/lib/web-concurrency.sh" >.flynn/php/web-concurrency.sh
+  put .flynn/php/nginx.sh 'sed -n "s/^pm.max_children = //p" "$work/fpm.conf"; exit'
+  install -D /bin/true bin/php-fpm
+  processes() { PATH=$PWD/bin:$PATH bash .flynn/php/serve "$@"; }
+  same "$(processes) $(WEB_CONCURRENCY=3 processes)" '12 3'
+  put php.ini 'memory_limit = "1G"'
+  same "$(processes -i php.ini)" 2
+  put .user.ini 'memory_limit=256M ; for images' ';memory_limit=2G'
+  same "$(processes -i php.ini)" 4
+  put .user.ini 'memory_limit = -1'
+  same "$(processes)" 12
+}
+
 test_node_sets_the_variable_only_for_its_own_server() {
+  FLYNN_DEFAULTS=0.5 node_profile
+  same "$(job_concurrency 1024)" unset
   node_profile
   same "$(job_concurrency 1024) $(job_concurrency 1024 WEB_MEMORY=256) $(job_concurrency 1024 WEB_MEMORY=1G)" '2 4 1'
   value 02-ruby 'ruby_bin=/usr/bin; write_profile'
@@ -112,7 +142,8 @@ test_node_sets_the_variable_only_for_its_own_server() {
 
 # Like gunicorn, this stand-in sets only what the app has chosen, whichever the source.
 test_gunicorn_gets_threads_unless_the_app_chooses() {
-  put "$site/gunicorn/app/base.py" 'import sys' 'class Config:' '  def set(self, name, value): print(f"{name}={value}")' \
+  put "$site/gunicorn/app/base.py" 'import sys' 'class Config:' '  max_requests = int("max_requests=9" in sys.argv)' \
+    '  def set(self, name, value): print(f"{name}={value}")' \
     'class Application:' '  cfg = Config()' '  def load_config(self):' '    for word in sys.argv[1:]: self.cfg.set(*word.split("="))'
   put "$site/gunicorn/app/wsgiapp.py" 'from gunicorn.app.base import Application' 'Application().load_config()'
   install -D /bin/true .venv/bin/gunicorn
@@ -120,6 +151,8 @@ test_gunicorn_gets_threads_unless_the_app_chooses() {
   settings() { /usr/bin/python3 -S -c "import site; site.addsitedir('$site'); import gunicorn.app.wsgiapp" "$@" | xargs; }
   same "$(settings workers=3)" 'workers=3 threads=12 keepalive=95'
   same "$(settings keepalive=5)" 'keepalive=5 threads=12'
+  put "$site/gunicorn/__init__.py" 'version_info = (23, 0, 0)'
+  same "$(settings max_requests=9)" 'max_requests=9 threads=12 keepalive=0'
   same "$(settings threads=1)" threads=1
   same "$(settings worker_class=sync)" worker_class=sync
   # Running the module imports it a second time.
@@ -129,6 +162,16 @@ test_gunicorn_gets_threads_unless_the_app_chooses() {
 runpy.run_module('gunicorn.app.wsgiapp', run_name='__main__')" 2>&1 | xargs)" 'threads=12 keepalive=95'
 }
 
+test_an_app_that_threads_would_break_gets_none() {
+  install -D /bin/true .venv/bin/gunicorn
+  has_threads() { in_python "${1:-}"'add_gunicorn_defaults >/dev/null'; rm "$site/flynn_gunicorn.pth" 2>/dev/null && echo yes || echo no; }
+  same "$(has_threads) $(FLYNN_DEFAULTS=0.5 has_threads) $(FLYNN_DEFAULTS=0.5 has_threads 'is_server_added=true; ')" 'yes no yes'
+  put app.py 'db = sqlite3.connect("app.db")'
+  same "$(has_threads)" no
+  put app.py 'db = sqlite3.connect("app.db", check_same_thread=False)'
+  same "$(has_threads)" yes
+}
+
 test_puma_gets_threads_that_the_pool_can_serve() {
   value 02-ruby 'ruby_bin=/usr/bin; write_profile'
   threads() { env "$@" bash -c '. .profile.d/ruby.sh; echo "${PUMA_MAX_THREADS:-}"'; }
@@ -136,6 +179,7 @@ test_puma_gets_threads_that_the_pool_can_serve() {
   put config/application.rb 'require "rails/all"'
   put config/database.yml '  pool: <%= ENV.fetch("RAILS_MAX_THREADS") { 5 } %>'
   contains "$(web 02-ruby)" 'RAILS_MAX_THREADS=${RAILS_MAX_THREADS:-12} bundle exec rails server'
+  lacks "$(FLYNN_DEFAULTS=0.5 web 02-ruby)" THREADS
   put config/database.yml '  pool: 5'
   lacks "$(web 02-ruby)" THREADS
   value 02-ruby 'ruby_bin=/usr/bin; write_profile'

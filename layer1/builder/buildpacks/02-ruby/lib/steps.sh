@@ -131,7 +131,7 @@ check_migrations() {
   echo 'No command creates or migrates the tables. To do that at each push, add this line to a file named Procfile:'
   if [ "$(placeholder_database_url)" = sqlite3::memory: ]; then
     # The release command has neither the web job's files nor its volumes.
-    echo '  web: bundle exec rails db:prepare && bundle exec rails server -b 0.0.0.0 -p $PORT'
+    echo "  web: bundle exec rails db:prepare && $(rails_threads)bundle exec rails server -b 0.0.0.0 -p \$PORT"
   else
     echo '  release: bundle exec rails db:prepare'
   fi
@@ -145,6 +145,7 @@ has_connection_pool() { [ -f config/database.yml ] || grep -qs '^    activerecor
 
 # Prints the start of the default command of a Rails app. The variable is not in the profile, because Sidekiq reads it too.
 rails_threads() {
+  if has_old_defaults; then return 0; fi
   if grep -qs '^[^#]*RAILS_MAX_THREADS' config/database.yml ||
     ! grep -qE '^[^#]*(rails/all|active_record/railtie)' config/application.rb; then
     echo "RAILS_MAX_THREADS=\${RAILS_MAX_THREADS:-$puma_threads} "
@@ -160,7 +161,7 @@ export RACK_ENV="\${RACK_ENV:-production}" RAILS_ENV="\${RAILS_ENV:-production}"
 export RAILS_SERVE_STATIC_FILES="\${RAILS_SERVE_STATIC_FILES:-enabled}" RAILS_LOG_TO_STDOUT="\${RAILS_LOG_TO_STDOUT:-enabled}"
 PROFILE
   remove_node_concurrency_profile
-  if ! has_connection_pool; then
+  if ! has_connection_pool && ! has_old_defaults; then
     echo "export PUMA_MAX_THREADS=\"\${PUMA_MAX_THREADS:-\${MAX_THREADS:-$puma_threads}}\"" >>.profile.d/ruby.sh
   fi
   # Thruster listens on port 80 by default, and passes 3000 to the server as its PORT. A command may use that port itself.

@@ -8,6 +8,14 @@ single_process_packages=(streamlit gradio nicegui chainlit shiny bokeh solara re
 add_gunicorn_defaults() {
   local site=(.venv/lib/python*/site-packages)
   installed gunicorn || return 0
+  # A server that the build has added replaces a development server, which has threads.
+  if ! ${is_server_added:-false}; then
+    if has_old_defaults; then return 0; fi
+    if code_matches '^\w+ *= *sqlite3\.connect\(' && ! code_matches check_same_thread; then
+      echo 'gunicorn gets no threads, because the app has a global SQLite connection, which only one thread may use'
+      return 0
+    fi
+  fi
   add_module flynn_gunicorn <"$here/lib/flynn_gunicorn.py"
   echo 'import flynn_gunicorn' >"${site[0]}/flynn_gunicorn.pth"
 }
@@ -24,18 +32,24 @@ starts_workers() {
   return 1
 }
 
-# Prints why several workers could break the app, or nothing.
+# Before version 0.50, uvicorn with several workers keeps running if the app fails to start.
+has_old_uvicorn() { has_package uvicorn '0.[0-9].' || has_package uvicorn '0.[1-4][0-9].'; }
+
+# Usage: single_process_reason COMMAND. Prints why several workers could break the app, or nothing.
 single_process_reason() {
   local name
   for name in "${single_process_packages[@]}"; do
     if has_package "$name"; then echo "uses $name"; return; fi
   done
-  if code_matches '(secret_key|SECRET_KEY)[^=]*=.*(urandom|token_(hex|bytes|urlsafe)|uuid4|get_random_secret_key)\('; then
+  if [[ $1 != *gunicorn* ]] && has_old_uvicorn; then
+    echo 'uses a version of uvicorn before 0.50'
+  elif code_matches '\.create_all\b|^(\w+ *= *)?(threading\.)?Thread\('; then
+    echo 'may create tables or start a thread when it starts'
+  elif code_matches '(secret_key|SECRET_KEY)[^=]*=.*(urandom|token_(hex|bytes|urlsafe)|uuid4|get_random_secret_key)\('; then
     echo 'may generate its secret key when it starts'
   elif code_matches '\.websocket\(|InMemoryChannelLayer'; then
     echo 'may keep its WebSocket clients in memory'
-  elif [ -z "$(web_command .)" ]; then
-    # The default command replaces a development server, which has one process.
+  elif [[ $1 != *WEB_CONCURRENCY* ]]; then
     name=$(/usr/bin/python3 -I -W ignore "$here/lib/find_state.py")
     [ -z "$name" ] || echo "changes the global variable $name"
   fi
@@ -45,9 +59,10 @@ single_process_reason() {
 choose_workers() {
   local command reason='was first built by version 0.5.0 or earlier'
   command=$(web_command .)
+  command=${command:-$1}
   remove_node_concurrency_profile
-  starts_workers "${command:-$1}" || return 0
-  has_old_defaults || reason=$(single_process_reason)
+  starts_workers "$command" || return 0
+  has_old_defaults || reason=$(single_process_reason "$command")
   if [ -n "$reason" ]; then
     [ -n "${WEB_CONCURRENCY:-}" ] || echo "WEB_CONCURRENCY defaults to 1, because the app $reason"
     write_concurrency_profile 512 1

@@ -36,7 +36,9 @@ def add_defaults(application_class: "Any") -> None:
         if not chosen & {"threads", "worker_class"}:
             config.set("threads", THREADS)
             if "keepalive" not in chosen:
-                config.set("keepalive", KEEPALIVE_SECONDS)
+                # Before version 24, a worker that restarts drops the requests on its idle connections.
+                drops_requests = config.max_requests > 0 and sys.modules["gunicorn"].version_info < (24,)
+                config.set("keepalive", 0 if drops_requests else KEEPALIVE_SECONDS)
 
     application_class.load_config = load_config_with_defaults
 
