@@ -40,7 +40,7 @@ class Visitors:
         connection.sock = self.tls.wrap_socket(plain, server_hostname=self.options.domain)
         return connection
 
-    def upload(self, connection: http.client.HTTPConnection, _number: int) -> None:
+    def upload(self, connection: http.client.HTTPConnection) -> None:
         body = b"padding=".ljust(FORM_SIZE, b"a") + f"&{self.options.fields}".encode()
         headers = {
             "Content-Type": "application/x-www-form-urlencoded",
@@ -67,7 +67,7 @@ class Visitors:
             if response.status != 200 or b"Ada" not in response.read():
                 sys.exit(f"a slow upload has status {response.status}, or has lost its last field")
 
-    def download(self, connection: http.client.HTTPConnection, number: int) -> None:
+    def download(self, connection: http.client.HTTPConnection) -> None:
         connection.request("GET", self.options.file)
         response = connection.getresponse()
         self.started.release()
@@ -77,21 +77,20 @@ class Visitors:
         size = 0
         while not self.released.wait(INTERVAL):
             size += len(response.read(CHUNK))
-        # The other visitors leave early, which saves CPU time.
-        if number == 0 and size + len(response.read()) != self.options.size:
+        if size + len(response.read()) != self.options.size:
             sys.exit("a slow download is incomplete")
 
     @contextmanager
-    def in_progress(self, transfer: Callable[[http.client.HTTPConnection, int], None]) -> Iterator[None]:
+    def in_progress(self, transfer: Callable[[http.client.HTTPConnection], None]) -> Iterator[None]:
         """Starts the slow visitors. None of them finishes before the block does."""
 
-        def visit(number: int) -> None:
+        def visit() -> None:
             with closing(self.connect()) as connection:
-                transfer(connection, number)
+                transfer(connection)
 
         self.released.clear()
         with ThreadPoolExecutor(VISITORS) as pool:
-            visits = [pool.submit(visit, number) for number in range(VISITORS)]
+            visits = [pool.submit(visit) for _ in range(VISITORS)]
             try:
                 for count in range(VISITORS):
                     if not self.started.acquire(timeout=TIMEOUT):

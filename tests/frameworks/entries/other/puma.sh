@@ -1,7 +1,11 @@
-# A Rack app without settings for its server.
+# A Rack app without settings for its server. Puma comes from Debian, because not every machine reaches RubyGems.
 generate() {
   new_directory
-  printf '%s\n' 'source "https://rubygems.org"' 'gem "puma"' 'gem "rack"' >Gemfile
+  : >Gemfile
+  printf '%s\n' puma ruby-rack >Aptfile
+  write Procfile <<'TEXT'
+web: GEM_PATH=$(find /app/.apt -name specifications -printf %h:) ruby .apt/usr/bin/puma -b tcp://0.0.0.0:$PORT
+TEXT
   write config.ru <<'RUBY'
 require "rack"
 
