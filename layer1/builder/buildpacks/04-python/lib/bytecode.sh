@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Compiles bytecode in the build, so that jobs do not do it at every start. Layers have no modification times, so the
+# Compiles bytecode in the build, so that jobs do not do it at every start. Packing a layer changes file times, so the
 # bytecode has a hash of its source. Python checks that hash, because hooks and .profile may edit any file.
 
 # Usage: compile_bytecode PYTHON PATH… [FIND_TEST… -o]. Skips tests, and the directories that the given tests match.

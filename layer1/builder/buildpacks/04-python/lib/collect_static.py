@@ -1,7 +1,7 @@
 """Runs a project's collectstatic. It runs in the app's environment. Usage: collect_static.py MANAGE_PY
 
-Django skips a file whose target is not older. Reused dependencies have no modification times, so it would keep the
-files of an earlier version, in a committed STATIC_ROOT or in remote storage.
+Django skips a file whose target is not older. Reused dependencies have the date of an earlier build, so it would keep
+the files of another version, in a committed STATIC_ROOT or in remote storage.
 """
 
 import os

@@ -68,7 +68,7 @@ install_with_npm() {
 # Build scripts may call pnpm too, so its settings are variables. From version 11 on, it reads none of npm's.
 configure_pnpm() {
   export npm_config_store_dir=$downloads/pnpm pnpm_config_store_dir=$downloads/pnpm
-  # This check compares file times, which a reused layer does not have.
+  # This check compares file times, and a reused layer is always older than the source.
   export npm_config_verify_deps_before_run=false pnpm_config_verify_deps_before_run=false
   pnpm_default registry "${npm_config_registry:-${NPM_CONFIG_REGISTRY:-}}"
   # Install scripts that nobody has approved are skipped with a warning, as before version 11.
