@@ -68,10 +68,16 @@ impl RuntimeRequest {
             let version = package["engines"]["node"].as_str().map(str::to_owned);
             let version =
                 version.or_else(|| value(".nvmrc", "")).or_else(|| value(".node-version", ""));
-            let others = [&package["volta"], &package["devEngines"]["runtime"]];
-            if version.is_none() && others.iter().any(|source| !source.is_null()) {
+            if version.is_none() && !package["volta"].is_null() {
                 return None;
             }
+            // devEngines narrows a range, and rarely a single version.
+            let is_single =
+                |version: &str| version.starts_with(|first: char| first.is_ascii_alphanumeric());
+            let version = match version {
+                Some(version) if is_single(&version) => Some(version),
+                version => development_node(&package).or(version),
+            };
             ("node", version)
         };
         if version.is_none() && has_any(&VERSION_MANAGERS) {
@@ -82,6 +88,14 @@ impl RuntimeRequest {
         (version.len() <= MAX_VERSION && version.bytes().all(is_allowed))
             .then(|| Self { language: language.to_owned(), version })
     }
+}
+
+/// The first range of Node.js in `devEngines.runtime`, which is one entry or a list.
+fn development_node(package: &serde_json::Value) -> Option<String> {
+    let runtime = &package["devEngines"]["runtime"];
+    let entries = runtime.as_array().map_or(std::slice::from_ref(runtime), Vec::as_slice);
+    let mut entries = entries.iter().filter(|entry| entry["name"] == "node");
+    entries.find_map(|entry| entry["version"].as_str()).map(str::to_owned)
 }
 
 /// The rest of the first line with this prefix, without quotes. Comments and empty lines are skipped.
@@ -118,13 +132,28 @@ mod tests {
     }
 
     #[test]
+    fn dev_engines_select_node() {
+        let node = r#"{"name": "node", "version": "^24"}"#;
+        for (engines, runtime, want) in [
+            ("null", node, "node ^24"),
+            ("null", &format!(r#"[{{"name": "bun", "version": "1"}}, {node}]"#), "node ^24"),
+            ("null", r#"{"name": "node"}"#, "node "),
+            (r#"">=20""#, node, "node ^24"),
+            (r#""24.1.0""#, node, "node 24.1.0"),
+        ] {
+            let package = format!(
+                r#"{{"engines": {{"node": {engines}}}, "devEngines": {{"runtime": {runtime}}}}}"#
+            );
+            assert_eq!(predict(&[("package.json", &package)]).unwrap(), want, "{package}");
+        }
+    }
+
+    #[test]
     fn a_version_that_only_the_buildpack_reads_is_not_predicted() {
         let package = ("package.json", "{}");
         let volta = ("package.json", r#"{"volta": {"node": "20.1.0"}}"#);
-        let runtime = ("package.json", r#"{"devEngines": {"runtime": {"name": "node"}}}"#);
         for files in [
             &[volta][..],
-            &[runtime],
             &[package, ("mise.toml", "")],
             &[package, (".mise.toml", "")],
             &[("requirements.txt", ""), (".tool-versions", "python 3.11")],

@@ -4,22 +4,11 @@
 //                               that support that Node.js
 //   newest.cjs --range RANGE    reads one version per line
 const fs = require('fs')
-const path = require('path')
-
-// npm bundles semver; Debian installs it separately.
-function rules () {
-  const npm = process.env.PATH.split(':').map(directory => path.join(directory, 'npm')).find(file => fs.existsSync(file))
-  const near = npm ? [path.join(fs.realpathSync(npm), '../../node_modules/semver')] : []
-  for (const place of near.concat('semver', '/usr/share/nodejs/semver')) {
-    try { return require(place) } catch (error) { if (error.code !== 'MODULE_NOT_FOUND') throw error }
-  }
-  throw new Error('cannot find the semver module of npm')
-}
 
 const text = fs.readFileSync(0, 'utf8').trim()
 const [node, range] = process.argv.slice(2)
 if (text) {
-  const semver = rules()
+  const semver = require('./semver.cjs')
   let fitting
   if (node === '--range') {
     fitting = text.split('\n').filter(version => semver.satisfies(version, range))

@@ -17,19 +17,28 @@ declared_node() {
   echo "$range"
 }
 
-# The range that the app or its workspace requests.
+# The range that the app or its workspace requests. npm refuses to run on a version outside of devEngines.
 requested_node() {
-  local range
+  local range directory allowed
   range=$(declared_node)
   [ -n "$range" ] || [ "$root" = "$PWD" ] || range=$(cd "$root" && declared_node)
   [ -n "$range" ] || range=$(tool_version node nodejs)
-  case ${range,,} in
+  range=$(resolve_node_alias "$range")
+  for directory in "$root" "$PWD"; do
+    allowed=$(cd "$directory" && dev_engines runtime | sed -n 's/^node $/*/p; s/^node //p' | paste -sd '|' | sed -E 's/\|+/||/g')
+    [ -z "$range" ] || [ -z "$allowed" ] || has_old_defaults || range=$("$here/lib/narrow.cjs" "$range" "$allowed")
+  done
+  echo "$range"
+}
+
+resolve_node_alias() {
+  case ${1,,} in
     node | latest | current | stable) echo '*' ;;
     lts | 'lts/*' | --lts) echo "$(newest_lts "$(date +%Y)" "$(date +%-m)").x" ;;
     lts/argon) echo 4.x ;; lts/boron) echo 6.x ;; lts/carbon) echo 8.x ;; lts/dubnium) echo 10.x ;;
     lts/erbium) echo 12.x ;; lts/fermium) echo 14.x ;; lts/gallium) echo 16.x ;; lts/hydrogen) echo 18.x ;;
     lts/iron) echo 20.x ;; lts/jod) echo 22.x ;; lts/krypton) echo 24.x ;; lts/lithium) echo 26.x ;;
-    *) echo "$range" ;;
+    *) echo "$1" ;;
   esac
 }
 
@@ -37,7 +46,7 @@ requested_node() {
 development_node() {
   local range
   range=$(volta_version node)
-  [ -n "$range" ] || range=$(dev_engines runtime | sed -n 's/^node //p' | head -n 1)
+  [ -n "$range" ] || range=$(dev_engines runtime | sed -n 's/^node \(.\)/\1/p' | head -n 1)
   if [ -n "$range" ] && has_old_defaults; then
     warn_once "Ignoring Node.js $range in volta or devEngines, because this app was first built without it. To use it, $(version_advice node)"
   else
