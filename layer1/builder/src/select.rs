@@ -18,6 +18,16 @@ const LIST: &str = ".buildpacks";
 const MAX_LISTED: usize = 20;
 /// Installs Debian packages and system libraries for whatever buildpack builds the app.
 const APT: &str = "apt";
+/// The built-in buildpacks that install no language's dependencies.
+const WITHOUT_DEPENDENCIES: [&str; 4] = [APT, "procfile", "static", "unsupported"];
+
+/// What the apt buildpack installs if the app does not list it.
+#[derive(Clone, Copy)]
+enum AptScope {
+    AptfileAndLibraries,
+    /// For an app that selects its buildpacks. As on Heroku, its Aptfile is then ignored.
+    Libraries,
+}
 
 /// The result of the buildpacks.
 #[derive(Debug)]
@@ -42,7 +52,7 @@ pub(crate) async fn compile(build: &Build<'_>) -> Result<Compiled, BuildError> {
         [only] => return compile_selected(build, only).await,
         several => return compile_list(build, &several.join("\n")).await,
     }
-    let exports = run_apt(build).await?;
+    let exports = run_apt(build, AptScope::AptfileAndLibraries).await?;
     let (buildpack, name) = detect(build).await?;
     compile_one(build, &buildpack, name, &exports).await
 }
@@ -66,8 +76,12 @@ fn as_built_in(build: &Build<'_>, url: &str) -> String {
 }
 
 /// Runs the apt buildpack if the app has an Aptfile or needs system libraries. Returns its export files.
-async fn run_apt(build: &Build<'_>) -> Result<Vec<PathBuf>, BuildError> {
+async fn run_apt(build: &Build<'_>, scope: AptScope) -> Result<Vec<PathBuf>, BuildError> {
     let Some(buildpack) = find_built_in(build, APT)? else { return Ok(Vec::new()) };
+    let buildpack = match scope {
+        AptScope::AptfileAndLibraries => buildpack,
+        AptScope::Libraries => buildpack.into_candidate(),
+    };
     if buildpack.detect(build).await?.is_err() {
         return Ok(Vec::new());
     }
@@ -84,7 +98,20 @@ async fn compile_selected(build: &Build<'_>, url: &str) -> Result<Compiled, Buil
         }
     };
     let name = require_detected(build, &buildpack).await?;
-    compile_one(build, &buildpack, name, &[]).await
+    let exports = if is_built_in_language(build, &buildpack) {
+        run_apt(build, AptScope::Libraries).await?
+    } else {
+        Vec::new()
+    };
+    compile_one(build, &buildpack, name, &exports).await
+}
+
+fn is_built_in(build: &Build<'_>, buildpack: &Buildpack) -> bool {
+    buildpack.directory.starts_with(&build.config.directories.buildpacks)
+}
+
+fn is_built_in_language(build: &Build<'_>, buildpack: &Buildpack) -> bool {
+    is_built_in(build, buildpack) && !WITHOUT_DEPENDENCIES.contains(&buildpack.name.as_str())
 }
 
 async fn compile_one(
@@ -106,7 +133,9 @@ async fn compile_list(build: &Build<'_>, list: &str) -> Result<Compiled, BuildEr
         return Err(BuildError::TooManyBuildpacks { count: lines.len(), limit: MAX_LISTED });
     }
     build.output.title("Multipack app detected");
-    let (mut exports, mut last) = (Vec::new(), None);
+    let mut exports = Vec::new();
+    let mut last = None;
+    let mut has_libraries = false;
     for line in lines {
         let buildpack = match find_built_in(build, &as_built_in(build, line))? {
             Some(buildpack) => buildpack,
@@ -117,6 +146,11 @@ async fn compile_list(build: &Build<'_>, list: &str) -> Result<Compiled, BuildEr
             }
         };
         let name = require_detected(build, &buildpack).await?;
+        if !has_libraries && is_built_in_language(build, &buildpack) {
+            exports.extend(run_apt(build, AptScope::Libraries).await?);
+            has_libraries = true;
+        }
+        has_libraries |= is_built_in(build, &buildpack) && buildpack.name == APT;
         build.output.note(&format!("=====> Detected Framework: {name}"));
         buildpack.compile(build, &exports).await?;
         exports.extend(buildpack.export());

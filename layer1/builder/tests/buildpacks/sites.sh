@@ -163,10 +163,11 @@ test_libraries_follow_production_gems() {
   same "$(needs)" ruby-vips
   put Aptfile libvips42t64
   same "$(needs)" ''
+  same "$(FLYNN_SELECTED=false needs)" ruby-vips
 }
 
 test_libraries_follow_production_python_packages() {
-  put requirements.txt '-r base.txt' 'pyvips[binary]' opencv-python-headless
+  put requirements.txt '--no-index -r base.txt' 'pyvips[binary]' opencv-python-headless
   put base.txt 'WeasyPrint>=60'
   same "$(needs)" weasyprint
   put pyproject.toml '[project]' 'dependencies = ["report[svg]"]' '[dependency-groups]' 'dev = ["playwright"]'
@@ -184,6 +185,14 @@ test_libraries_follow_production_npm_packages() {
     '"node_modules/canvas": {"version": "2.11.2"}}}'
   same "$(needs)" 'canvas puppeteer'
   same "$(FLYNN_DEFAULTS=0.5 needs)" puppeteer
+}
+
+test_an_app_that_selects_other_buildpacks_ignores_its_aptfile() {
+  put Aptfile ffmpeg
+  same "$(FLYNN_SELECTED=false "$packs/01-apt/bin/detect" "$app")" ''
+  put requirements.txt pyvips
+  same "$(FLYNN_SELECTED=false "$packs/01-apt/bin/detect" "$app")" Apt
+  lacks "$(FLYNN_SELECTED=false compile 01-apt)" Aptfile
 }
 
 test_libraries_are_skipped_if_debian_is_unavailable() {

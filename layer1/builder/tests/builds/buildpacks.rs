@@ -315,6 +315,37 @@ async fn listed_buildpacks_run_in_order_and_export_to_each_other() {
 }
 
 #[tokio::test]
+async fn selected_language_buildpacks_get_system_libraries() {
+    let mut fixture = Fixture::new().await;
+    let apt = r#"echo "ran apt, Aptfile $FLYNN_SELECTED"; echo 'export LIBRARIES=found' >"$FLYNN_EXPORT""#;
+    fixture.built_in_buildpack("01-apt", &[DETECT_ALL, ("bin/compile", apt)]);
+    for name in ["python", "nodejs", "static"] {
+        let compile = format!(r#"echo "ran {name} ${{LIBRARIES:-alone}}""#);
+        fixture.built_in_buildpack(&format!("10-{name}"), &[DETECT_ALL, ("bin/compile", &compile)]);
+    }
+    let custom = fixture.git_buildpack("python", &[DETECT_ALL, ("bin/compile", "echo ran custom")]);
+    let app_json = r#"{"buildpacks": [{"url": "heroku/python"}]}"#;
+    let libraries = "apt, Aptfile false";
+    for (url, file, want) in [
+        (None, ("app.json", app_json), &[libraries, "python found"][..]),
+        (None, (".buildpacks", "nodejs\npython"), &[libraries, "nodejs found", "python found"]),
+        (None, (".buildpacks", "apt\npython"), &["apt, Aptfile true", "python found"]),
+        (Some("heroku/python"), ("a", ""), &[libraries, "python found"]),
+        (Some(&format!("{custom},python")), ("a", ""), &["custom", libraries, "python found"]),
+        (Some(&custom), ("a", ""), &["custom"]),
+        (Some("static"), ("a", ""), &["static alone"]),
+    ] {
+        if let Some(url) = url {
+            fixture.set("BUILDPACK_URL", url);
+        }
+        let done = fixture.build(&[file]).await.ok();
+        let ran = done.out.lines().filter_map(|line| line.trim().strip_prefix("ran "));
+        assert_eq!(Vec::from_iter(ran), want, "{url:?} {file:?}");
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
 async fn buildpacks_of_an_app_json_are_used() {
     let mut fixture = Fixture::new().await;
     for name in ["first", "second"] {

@@ -77,7 +77,7 @@ def requirement_names(lines: Iterable[str]) -> Iterator[str]:
 
 def requirements(path: Path, depth: int = 0) -> Iterator[str]:
     for line in read(path).splitlines():
-        included = re.match(r"\s*(?:-r|--requirement)[ =]*(\S+)", line)
+        included = re.match(r"\s*(?:--[a-z-]+\s+)*(?:-r|--requirement)[ =]*(\S+)", line)
         if included and depth < 5:
             yield from requirements(path.parent / included[1], depth + 1)
         else:

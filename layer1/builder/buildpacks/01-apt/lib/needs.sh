@@ -23,6 +23,9 @@ packages_for() {
 # Version 2 has no binaries for arm64 or current releases of Node.js. The binaries that exist bring their own libraries.
 must_compile_canvas() { ! has_old_defaults && [[ $1 =~ ^[~^=]?[12](\.|$) ]]; }
 
+# Whether the Aptfile is installed. It is not if the app selects its buildpacks, and this is not one of them.
+uses_aptfile() { [ -f Aptfile ] && [ "${FLYNN_SELECTED:-}" != false ]; }
+
 # Prints lines of "NAME PACKAGE…" for the app in the current directory. An Aptfile with a dependency's first package
 # has taken care of it.
 needed_libraries() {
@@ -30,6 +33,6 @@ needed_libraries() {
   dependencies=$(/usr/bin/python3 -I "$packs/01-apt/lib/dependencies.py")
   while read -r name version; do
     read -rd '' -a packages < <(packages_for "$name" "$version") || true
-    [ "${#packages[@]}" -eq 0 ] || grep -qsxF "${packages[0]}" Aptfile || echo "${name#*:} ${packages[*]}"
+    [ "${#packages[@]}" -eq 0 ] || { uses_aptfile && grep -qxF "${packages[0]}" Aptfile; } || echo "${name#*:} ${packages[*]}"
   done < <(grep -E 'vips|weasyprint|cairo|pygobject|opencv|playwright|puppeteer|canvas' <<<"$dependencies" || true)
 }
