@@ -20,6 +20,17 @@ fetch_downloads() {
   mkdir -p "$downloads"
 }
 
+# Usage: discard_stale_downloads TEXT NAME…. Empties these caches in $downloads if TEXT or a local archive has changed.
+# Package managers look up cached packages by name, path or locked hash, and miss a file that was replaced.
+discard_stale_downloads() {
+  local name current
+  current=$({ echo "$1"; local_archives; } | short_hash)
+  for name in "${@:2}"; do
+    [ "$(cat "$downloads/$name.inputs" 2>/dev/null)" = "$current" ] || discard "$downloads/$name"
+    echo "$current" >"$downloads/$name.inputs"
+  done
+}
+
 # Usage: install_layer NAME KEY COMMAND…
 # Everything that COMMAND adds to the app's directory becomes a layer. If the app's previous build had the same KEY,
 # its layer is restored and COMMAND does not run, so COMMAND must not set variables or write other files that later steps need.
@@ -34,8 +45,11 @@ install_layer() {
   request save "$1" >/dev/null
 }
 
-# For a COMMAND that finds out that its result must not be reused.
-forbid_reuse() { request forbid >/dev/null; }
+# Usage: forbid_reuse [REASON]. For a COMMAND that finds out that its result must not be reused.
+forbid_reuse() {
+  [ -z "${1:-}" ] || echo "The next build installs again, because $1"
+  request forbid >/dev/null
+}
 
 # Usage: layer_key TEXT FILE…. Hashes a text, and the names, modes and contents of those files that exist.
 layer_key() {

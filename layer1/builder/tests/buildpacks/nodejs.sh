@@ -38,6 +38,26 @@ test_version_managers_select_node() {
   same "$(value 10-nodejs requested_node)" 18
 }
 
+test_dev_engines_narrow_the_version_of_node() {
+  local engines runtime want
+  while IFS=';' read -r engines runtime want; do
+    put package.json "{\"engines\": {\"node\": $engines}, \"devEngines\": {\"runtime\": $runtime}}"
+    same "$(value 10-nodejs requested_node)" "$want"
+  done <<'CASES'
+">=20";{"name": "node", "version": "^24"};^24
+"24.1.0";{"name": "node", "version": "^24"};24.1.0
+"20 - 24";{"name": "node", "version": ">=22.5"};>=20.0.0 <25.0.0-0 >=22.5.0
+">=20";[{"name": "node", "version": "^20 || ^22"}, {"name": "bun"}, {"name": "node", "version": "^24"}];^20 || ^22||^24
+"22.x";{"name": "node", "version": "^24", "onFail": "warn"};22.x
+">=20";{"name": "node"};>=20
+null;{"name": "node"};
+CASES
+  put .nvmrc node
+  put package.json '{"devEngines": {"runtime": {"name": "node", "version": "^24"}}}'
+  same "$(value 10-nodejs requested_node)" '^24'
+  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs requested_node)" '*'
+}
+
 test_dev_engines_select_the_package_manager() {
   put package.json '{"devEngines": {"packageManager": {"name": "pnpm", "version": "^12.1.0"}}, "scripts": {"start": "node ."}}'
   same "$(value 10-nodejs 'choose_manager; requested_manager pnpm')" $'pnpm\n^12.1.0'
@@ -288,7 +308,7 @@ test_the_key_covers_the_inputs_of_an_install() {
   same "$(reuse inputs bun .)" "$before"
   for file in package-lock.json pnpm-lock.yaml bun.lock .npmrc libs/tool/.npmrc .yarnrc pnpm-workspace.yaml bunfig.toml .env \
     fixes/a.patch .yarn/releases/yarn.cjs tools/yarn.cjs .pnp.cjs vendor/a.tgz mirror/b-1.0.0.tgz libs/new/package.json libs/tool/cli.js; do
-    put "$file" changed
+    if [[ $file = *.json ]]; then put "$file" '{}'; else put "$file" '# changed'; fi
     after=$(reuse inputs bun .)
     contains "$file $after" "$file key "
     lacks "$file $after" "$before"
@@ -302,7 +322,7 @@ test_installs_that_may_depend_on_other_files_have_no_key() {
   while IFS='|' read -r manager manifest file text want; do
     find . -mindepth 1 -delete
     put package.json "{$manifest}"
-    put "${file:-other}" "$text"
+    put "${file:-other}" "$(printf %b "$text")"
     same "$(reuse inputs "$manager" . | sed -E 's/^key [0-9a-f]+/key/')" "$want"
   done <<'CASES'
 npm|"scripts": {"prepare": "husky", "postinstall": "patch-package"}|||key postinstall prepare
@@ -317,23 +337,33 @@ npm|"scripts": {"prepare": "husky"}|.npmrc|ignore-scripts=true|reinstall package
 berry|"scripts": {"postinstall": "nuxt prepare"}|||reinstall package.json has the script postinstall
 npm||binding.gyp||reinstall package.json has the script install
 npm|"workspaces": ["a"]|a/package.json|{"scripts": {"prepare": "tsc"}}|reinstall a/package.json has the script prepare
-yarn|"dependencies": {"a": "file:libs/a"}|||reinstall libs/a is a local package
-npm|"dependencies": {"a": "./libs/a"}|||reinstall ./libs/a is a local package
-pnpm||pnpm-lock.yaml|  version: file:libs/a(b@1)|reinstall libs/a is a local package
+yarn|"dependencies": {"a": "file:libs/a"}|||reinstall file:libs/a may be a local package
+npm|"dependencies": {"a": "./libs/a"}|||reinstall ./libs/a may be a local package
+pnpm||pnpm-lock.yaml|  version: file:libs/a(b@1)|reinstall libs/a may be a local package
 pnpm||.pnpmfile.cjs||reinstall the project has .pnpmfile.cjs
-pnpm||pnpm-workspace.yaml|injectWorkspacePackages: true|reinstall the project sets injectWorkspacePackages
-berry||.yarnrc.yml|  - path: .yarn/plugins/own.cjs|reinstall the project sets plugins/own.cjs
+pnpm||pnpm-workspace.yaml|injectWorkspacePackages: true|reinstall pnpm-workspace.yaml sets injectWorkspacePackages, which may refer to other files
+berry||.yarnrc.yml|plugins:\n  - path: .yarn/plugins/own.cjs|reinstall .yarnrc.yml sets plugins, which may refer to other files
 npm||node_modules/a/index.js||reinstall the project has node_modules
-npm|"dependencies": {"a": "github:me/a#main"}|||reinstall a is from a repository or URL, and there is no lock file
-npm|"devDependencies": {"a": "me/a"}|||reinstall a is from a repository or URL, and there is no lock file
-bun|"dependencies": {"a": "https://files.example/a.tgz"}|||reinstall a is from a repository or URL, and there is no lock file
+npm|"dependencies": {"a": "github:me/a#main"}|||reinstall a package is from a repository or URL, and there is no lock file
+npm|"devDependencies": {"a": "me/a"}|||reinstall a package is from a repository or URL, and there is no lock file
+bun|"dependencies": {"a": "https://files.example/a.tgz"}|||reinstall a package is from a repository or URL, and there is no lock file
 npm|"dependencies": {"a": "github:me/a#main"}|package-lock.json|{}|key
 npm|"dependencies": {"a": "me/a#0123456789012345678901234567890123456789", "b": "npm:@me/b@1"}|||key
-npm||.npmrc|userconfig=.npmrc-ci|reinstall the project sets userconfig
+npm||.npmrc|userconfig=.npmrc-ci|reinstall .npmrc sets userconfig, which may refer to other files
+npm||.npmrc|node-options=--require ./hook|reinstall .npmrc sets node-options, which may refer to other files
+npm||.npmrc|; mine\r\n@me:registry=https://a.example\r\n//a.example/:_authToken=${NPM_TOKEN}\r\nsave-exact = true|key
+pnpm|"pnpm": {"onlyBuiltDependenciesFile": "a"}|||reinstall package.json sets onlyBuiltDependenciesFile, which may refer to other files
+pnpm||pnpm-workspace.yaml|allowBuilds:\n  sharp: true\ncatalog:\n  '@me/a': ^1 # why\n  b: "npm:c@1"|key
+pnpm||pnpm-workspace.yaml|overrides:\n  a: ./libs/a|reinstall ./libs/a may be a local package
+pnpm||pnpm-workspace.yaml|overrides: {a: ./libs/a}|reinstall pnpm-workspace.yaml has YAML that only the package manager can read
+pnpm||pnpm-workspace.yaml|{pnpmfile: a.js}|reinstall pnpm-workspace.yaml has syntax that only the package manager can read
+berry||.yarnrc.yml|plugins:\n  - path: .yarn/plugins/@yarnpkg/plugin-version.cjs\n    spec: "@yarnpkg/plugin-version"|key
+yarn|"dependencies": {"a": "libs"}|libs/package.json|{}|reinstall libs may be a local package
+bun|"workspaces": ["a"]|a/package.json|{/* b */ "bin": "c"}|reinstall a/package.json is not a JSON object
 CASES
-  rm .npmrc
-  same "$(NPM_CONFIG_GLOBALCONFIG=ci reuse inputs npm .)" 'reinstall the project sets GLOBALCONFIG'
-  same "$(YARN_RC_FILENAME=ci.yml reuse inputs berry .)" 'reinstall the project sets RC_FILENAME'
+  rm -r a
+  contains "$(NPM_CONFIG_GLOBALCONFIG=ci reuse inputs npm .)" 'reinstall NPM_CONFIG_GLOBALCONFIG sets'
+  contains "$(YARN_RC_FILENAME=ci.yml reuse inputs berry .)" 'reinstall YARN_RC_FILENAME sets'
   same "$(NODE_MODULES_CACHE=false key npm)" 'Installing all dependencies, because NODE_MODULES_CACHE is false'
   put package.json '{"scripts": {"heroku-prebuild": "a"}}'
   same "$(key npm)" 'Installing all dependencies, because package.json has the script heroku-prebuild'

@@ -193,7 +193,7 @@ test_sites_are_built() {
 python_key() { value 04-python "$print_key; python=\${PYTHON:-python} uv_bin=uv; install_dependencies"; }
 
 test_the_key_covers_requirements() {
-  put requirements.txt '-r deps/base.txt # shared' $'a[x] == 1 \\' '  --hash=sha256:00' '--extra-index-url https://example.com/simple' \
+  put requirements.txt '--pre -r deps/base.txt # shared' $'a[x] == 1 \\' '  --hash=sha256:00' '--extra-index-url https://example.com/simple' \
     "b @ git+https://example.com/b@$(printf %040d 1)" './wheels/c-1-py3-none-any.whl ; python_version > "3"'
   put deps/base.txt '--constraint=limits.txt' '-r ../requirements.txt'
   put deps/limits.txt 'd<2'
@@ -215,12 +215,22 @@ local package|echo '.[web]' >>requirements.txt
 local package|echo libs/e >>requirements.txt
 local package|echo 'e @ file:///app/e' >>requirements.txt
 local package|echo e-1.tar.gz >>requirements.txt
-local package|echo '--find-links wheels' >>requirements.txt
+--find-links|echo '--find-links wheels' >>requirements.txt
+--no-index --find-links|echo '--no-index --find-links wheels' >>requirements.txt
+--find-links|printf -- '--index-url https://example.com \\\n -f wheels --find-links=more' >>requirements.txt
+--config-settings|echo 'e --config-settings=file=build.cfg' >>requirements.txt
+--new-option|echo --new-option >>requirements.txt
+without a commit|echo 'e @ git+https://example.com/e@${SOURCE_VERSION}' >>requirements.txt; export SOURCE_VERSION=$(printf %040d 1)
+missing or invalid|printf 'caf\xe9' >>requirements.txt
+other|printf 'e (>=1, <2) ; os_name == "posix"\r\n--pre --only-binary :all:\r\n' | iconv -t utf-16 >deps/limits.txt
+same|export PIP_INDEX_URL=https://example.com/simple UV_INDEX='own=https://example.com' UV_HTTP_TIMEOUT=60
+PIP_FIND_LINKS sets|export PIP_FIND_LINKS='https://example.com wheels'
+UV_NEW_SETTING sets|export UV_NEW_SETTING=1
 without a commit|echo '-e git+https://example.com/e@main#egg=e' >>requirements.txt
 without a commit|echo 'e @ https://example.com/e.zip' >>requirements.txt
-includes a URL|echo '-r https://example.com/e.txt' >>requirements.txt
+-r that may refer|echo '-r https://example.com/e.txt' >>requirements.txt
 missing or invalid|rm deps/limits.txt
-UV_FIND_LINKS is set|export UV_FIND_LINKS=wheels
+UV_FIND_LINKS sets|export UV_FIND_LINKS=wheels
 bin/pre_compile|put bin/pre_compile true
 CASES
 }
@@ -239,6 +249,9 @@ CASES
 other|put Pipfile ''
 other|put Pipfile.lock '{"default": {}}'
 can change|put Pipfile.lock '{"default": {"a": {"path": "."}}}'
+can change|put Pipfile.lock '{"default": {"a": {"git": "../a"}}}'
+source-url|put Pipfile.lock '{"_meta": {"sources": [{"url": "${WHEELS}"}]}}'; export WHEELS=wheels
+PIPENV_PIPFILE|put .env PIPENV_PIPFILE=other/Pipfile
 CASES
   rm Pipfile.lock
   put poetry.lock ''
@@ -247,10 +260,17 @@ same|export DAY=tomorrow
 other|echo >>poetry.lock
 other|echo >>pyproject.toml
 other|put poetry.toml ''
-can change|put poetry.lock '[package.source]' 'type = "directory"'
-plugins|echo '[tool.poetry.requires-plugins]' >>pyproject.toml
+can change|put poetry.lock '[[package]]' '[package.source]' 'type = "directory"'
+plugins|echo 'tool.poetry.requires-plugins.a = "*"' >pyproject.toml
 CASES
-  rm poetry.lock
+  mv poetry.lock pdm.lock
+  check_keys python_key <<'CASES'
+other|put pdm.lock '[[package]]' 'name = "a"' 'git = "https://example.com/a"' 'revision = "1"'
+can change|put pdm.lock '[[package]]' "path='a'"
+source-url|put pyproject.toml '[[tool.pdm.source]]' 'type = "find_links"' 'url = "file:///app/wheels"'
+pre-invoke|put pyproject.toml '[tool.pdm.scripts]' 'pre_invoke = "./prepare"'
+CASES
+  rm pdm.lock
   put uv.lock '[[package]]' 'name = "b"' 'source = { editable = "b" }'
   check_keys python_key <<'CASES'
 same|export DAY=tomorrow
@@ -258,8 +278,19 @@ same|put b/b.py ''
 other|echo >>uv.lock
 other|echo >>pyproject.toml
 other|put uv.toml ''
+extra-build-dependencies|put uv.toml 'extra-build-dependencies.a = ["b @ file:///app/b"]'
 can change|put uv.lock '[[package]]' 'name = "b"' 'source = { registry = "wheels" }'
 CASES
+}
+
+test_an_indirect_local_package_prevents_reuse() {
+  put requirements.txt ./a-1-py3-none-any.whl
+  put a-1-py3-none-any.whl ''
+  put "$TMPDIR/a-1.dist-info/direct_url.json" "{\"url\": \"file://$app/a-1-py3-none-any.whl\"}"
+  install="uv() { mkdir -p $site; cp -r $TMPDIR/*.dist-info $site; }; python=/usr/bin/python3 uv_bin=uv; install_dependencies"
+  same "$(value 04-python "$install")" ''
+  put "$TMPDIR/b-1.dist-info/direct_url.json" "{\"url\": \"file://$app/b\"}"
+  same "$(value 04-python "$install")" 'The next build installs again, because b is a local package'
 }
 
 test_only_complete_pins_outlast_the_day() {

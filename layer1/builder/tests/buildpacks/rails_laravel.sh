@@ -126,6 +126,7 @@ test_the_key_covers_the_gems() {
   put gems/web.rb "eval_gemfile('more.rb')"
   put gems/more.rb 'gem "puma", github: "puma/puma"'
   put Gemfile.lock PLATFORMS '  x86_64-linux'
+  put .apt/usr/lib/libvips.so old
   check_keys ruby_key <<'CASES'
 same|put app.rb ''
 same|export DAY=tomorrow
@@ -134,7 +135,7 @@ other|echo >>Gemfile.lock
 other|echo >>gems/more.rb
 other|put .ruby-version 3.3
 other|put vendor/cache/a-1.gem ''
-other|put .apt/usr/lib/libvips.so ''
+other|put .apt/usr/lib/libvips.so new
 local gems|echo gemspec >>Gemfile
 local gems|echo 'gem "a", :path => "a"' >>gems/more.rb
 local gems|printf 'PATH\n  remote: a\n' >>Gemfile.lock
@@ -143,7 +144,17 @@ other files|echo 'require_relative "versions"' >>Gemfile
 other files|echo 'eval_gemfile "#{name}.rb"' >>Gemfile
 other files|echo 'plugin "bootboot"' >>Gemfile
 from Git|rm Gemfile.lock
-committed|mkdir -p vendor/bundle
+vendor/bundle|mkdir -p vendor/bundle
+other|printf '%s\n' 'git_source(:github) { |repo| "https://github.com/#{repo}.git" }' 'gem "tzinfo-data", platforms: %i[ windows jruby ]' >>Gemfile
+other|printf '%s\n' 'version = ENV.fetch("RAILS", "~> 8.0")' 'group :development, :test do' 'gem "rails", version, :require => nil' end >>Gemfile
+other files|echo 'gem "a", open("VERSION").read' >>Gemfile
+other files|echo 'gem "a", "#{Kernel.open("VERSION").read}"' >>Gemfile
+other files|echo 'gem "a", "path" => "a"' >>Gemfile
+other files|echo 'x = require "./versions"' >>Gemfile
+gems.rb|put gems.rb ''
+same|export BUNDLE_GEMS__EXAMPLE__COM=user:password BUNDLE_BUILD__NOKOGIRI=--use-system-libraries RUBYOPT=--yjit
+BUNDLE_LOCAL__PUMA|export BUNDLE_LOCAL__PUMA=vendor/puma
+RUBYOPT|export RUBYOPT=-r./setup
 BUNDLE_GEMFILE|export BUNDLE_GEMFILE=Gemfile.next
 CASES
   rm Gemfile.lock
@@ -155,7 +166,8 @@ test_a_changed_vendored_gem_is_not_taken_from_the_previous_install() {
   # Like Bundler, it leaves an installed gem alone.
   # shellcheck disable=SC2016
   local install='bundle() { mkdir -p vendor/bundle; cp -n vendor/cache/a-1.gem vendor/bundle/ || true; }
-    mkdir -p "$downloads"; run_bundler; cat vendor/bundle/a-1.gem; rm -r vendor/bundle'
+    install_gems; cat vendor/bundle/a-1.gem; rm -r vendor/bundle'
+  put Gemfile 'gem "a"'
   put vendor/cache/a-1.gem old
   same "$(value 02-ruby "$install")" old
   put vendor/cache/a-1.gem new
@@ -173,6 +185,7 @@ test_the_key_covers_composers_packages() {
 other|export DAY=tomorrow
 branches|edit_json composer.json '.require["b/b"] = "dev-main"'
 local packages|edit_json composer.json '.repositories = [{type: "path", url: "packages/*"}]'
+local packages|put packages.json '{}'; edit_json composer.json '.repositories = [{type: "composer", url: "packages.json"}]'
 plugin "b/b"|edit_json composer.json '.config["allow-plugins"] = {"a/a": false, "b/b": true}'
 post-update-cmd|edit_json composer.json '.scripts["post-update-cmd"] = "a"'
 CASES
@@ -192,6 +205,8 @@ composer-patches|edit_json composer.lock '.packages += [{name: "cweagans/compose
 pre-install-cmd|edit_json composer.json '.scripts["pre-install-cmd"] = "a"'
 post-package-install|edit_json composer.json '.scripts["post-package-install"] = "a"'
 committed|put vendor/composer/installed.json ''
+"new-setting"|edit_json composer.json '.config["new-setting"] = "a"'
+"COMPOSER_NEW"|export COMPOSER_NEW=a
 COMPOSER is set|export COMPOSER=other.json
 CASES
 }

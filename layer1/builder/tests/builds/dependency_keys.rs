@@ -1,10 +1,14 @@
-//! Random changes to a Node.js project, built by the real buildpack and npm. After each change, the build that reuses
-//! the previous one's layers must have the same files as a build from nothing. `script/soak dependencies` runs more rounds.
+//! The keys of dependency layers, checked with real package managers.
+//!
+//! After each random change to a Node.js project, the build that reuses the previous one's layers must have the same
+//! files as a build from nothing. `script/soak dependencies` runs more rounds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::Duration;
 
 use kit_tasks::Tasks;
@@ -279,4 +283,15 @@ async fn a_cached_node_build_has_the_same_files_as_a_build_from_nothing() {
     }
     cached.stop().await;
     tasks.shutdown(Duration::from_secs(30)).await;
+}
+
+#[test]
+fn keys_cover_the_files_that_real_installers_open() {
+    if std::env::var_os("FLYNN_TEST_PACKAGE_MANAGERS").is_none() {
+        let line = b"\nskipped: real installers: FLYNN_TEST_PACKAGE_MANAGERS is not set\n";
+        std::io::stderr().write_all(line).unwrap();
+        return;
+    }
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/buildpacks/installers.sh");
+    assert!(Command::new(script).status().unwrap().success());
 }

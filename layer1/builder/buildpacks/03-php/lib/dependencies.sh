@@ -27,10 +27,10 @@ install_packages() {
   reason=$(why_install_at_once "$command")
   if [ -n "$reason" ]; then
     explain_reinstall "$reason"
-    COMPOSER_CACHE_DIR=$downloads/composer install_layer composer '' run_composer "$command" --optimize-autoloader
+    COMPOSER_CACHE_DIR=$downloads/composer install_layer composer '' download_packages "$command" --optimize-autoloader
     return
   fi
-  COMPOSER_CACHE_DIR=$downloads/composer install_layer composer "$(packages_key)" run_composer "$command" --no-scripts --no-plugins --no-autoloader
+  COMPOSER_CACHE_DIR=$downloads/composer install_layer composer "$(packages_key)" download_packages "$command" --no-scripts --no-plugins --no-autoloader
   forget_key
   if [ "$command" = install ]; then
     run_composer install --optimize-autoloader
@@ -40,6 +40,13 @@ install_packages() {
 }
 
 run_composer() { composer "$@" --no-dev --no-interaction --no-progress --prefer-dist || fail 'Composer failed (see above)'; }
+
+download_packages() {
+  local files
+  mapfile -t files < <(local_locations)
+  discard_stale_downloads "$(layer_key '' "${files[@]}")" composer
+  run_composer "$@"
+}
 
 # Usage: why_install_at_once install|update. Prints what takes part in the installation itself, if anything does.
 why_install_at_once() {
@@ -63,27 +70,52 @@ why_install_at_once() {
   fi
 }
 
+# Prints the locations of packages that are not URLs of a server.
+local_locations() {
+  local urls='.. | objects | .url | strings | select(test("^(https?|ssh|git|svn)://|^[^/]+@[^/]+:") | not)'
+  if [ -f composer.lock ]; then
+    jq -r ".packages[]? | (.dist, .source) | $urls" composer.lock
+  else
+    jq -r ".repositories | $urls" composer.json
+  fi 2>/dev/null
+}
+
+# Prints a setting or variable that is not known to leave the installer's inputs as they are.
+unknown_setting() {
+  local known='allow-plugins|audit|autoloader-suffix|apcu-autoloader|bin-(dir|compat)|bump-after-update|cache-.*|ca(file|path)|lock'
+  known+='|classmap-authoritative|discard-changes|disable-tls|(github|gitlab|bitbucket|forgejo)-.*|http-basic|bearer|htaccess-protect'
+  known+='|notify-on-install|optimize-autoloader|platform(-check)?|preferred-install|prepend-autoloader|process-timeout|secure-http'
+  known+='|sort-packages|store-auths|use-(github-api|include-path)|vendor-dir|allow-superuser|auth|disable-xdebug-warn|fund|home'
+  known+='|ignore-platform-reqs?|ipresolve|max-parallel-.*|memory-limit|no-(audit|dev|interaction|security-blocking)|root-version'
+  jq -r --arg known "^($known)\$" '
+    first((.config | objects | keys[]), (env | keys[] | select(startswith("COMPOSER_"))) |
+      select(ltrimstr("COMPOSER_") | ascii_downcase | gsub("_"; "-") | test($known) | not)) | @json' composer.json
+}
+
 # Prints the key of the packages' layer, or nothing if it must not be reused.
 packages_key() {
-  local locations location files=() resolved=locked vendor
-  local is_local='strings | select(test("^(https?|ssh|git|svn)://|^[^/]+@[^/]+:") | not)'
+  local locations location files=() resolved=locked vendor setting
   vendor=${COMPOSER_VENDOR_DIR:-$(jq -r '.config["vendor-dir"]? // "vendor"' composer.json)}
+  setting=$(unknown_setting) || return 0
+  # Composer reports an invalid lock file.
+  locations=$(local_locations) || return 0
+  [ -z "$locations" ] || mapfile -t files <<<"$locations"
   if [ -d "$vendor/composer" ]; then
     explain_reinstall 'the vendor directory is committed'
     return
-  elif [ -f composer.lock ]; then
-    # Composer reports an invalid lock file.
-    locations=$(jq -r ".packages[]? | (.dist // .source).url | $is_local" composer.lock 2>/dev/null) || return 0
-  elif jq -e 'any(.require | objects | .[]; tostring | test("dev")) or .["minimum-stability"] == "dev"' composer.json >/dev/null; then
-    explain_reinstall 'composer.json allows branches, and there is no composer.lock'
+  elif [ -n "$setting" ]; then
+    explain_reinstall "the setting $setting may refer to other files"
     return
-  else
+  elif [ ! -f composer.lock ]; then
     resolved=$(today)
-    locations=$(jq -r ".repositories | .. | objects | .url | $is_local" composer.json)
+    if jq -e 'any((.require | objects | .[]), .["minimum-stability"]; tostring | test("dev"; "i"))' composer.json >/dev/null; then
+      explain_reinstall 'composer.json allows branches, and there is no composer.lock'
+      return
+    fi
   fi
-  [ -z "$locations" ] || mapfile -t files <<<"$locations"
   for location in "${files[@]}"; do
-    [ ! -f "$location" ] || continue
+    # Without a lock file, a file may be a repository that lists other files.
+    [ ! -f "$location" ] || [ ! -f composer.lock ] || continue
     explain_reinstall 'the project has local packages'
     return
   done

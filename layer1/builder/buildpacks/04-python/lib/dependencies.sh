@@ -3,7 +3,7 @@
 # on top of it in every build. Sourced by bin/compile, in the app's directory.
 
 install_dependencies() {
-  local source inputs_key resolved
+  local source input_files inputs_key resolved
   source=$(dependency_source)
   needs_key || forget_key
   [ "$source" != uv.lock ] || check_uv_lock
@@ -23,18 +23,19 @@ install_dependencies() {
   finish_packages
 }
 
-# Usage: choose_dependency_key SOURCE. Sets $dependency_key from $inputs_key and $resolved, the day on which versions are resolved.
+# Usage: choose_dependency_key SOURCE. Sets $dependency_key from $inputs_key, the hash of $input_files, and from
+# $resolved, the day on which versions are resolved.
 choose_dependency_key() {
-  local root=. found lines
+  local found lines
   dependency_key='' inputs_key='' resolved=$(today)
-  [ "$1" != uv.lock ] || root=$(find_upwards test -f uv.lock)
-  found=$(/usr/bin/python3 -I "$here/lib/dependency_inputs.py" inputs "$1" "$root")
+  found=$(/usr/bin/python3 -I "$here/lib/dependency_inputs.py" inputs "$1" "$top")
   mapfile -t lines <<<"$found"
   if [ -n "${lines[0]}" ]; then
     explain_reinstall "${lines[0]}"
     return
   fi
-  inputs_key=$(layer_key "$1 $python $uv_bin $(system_packages)" "${lines[@]:1}")
+  input_files=("${lines[@]:1}")
+  inputs_key=$(layer_key "$1 $python $uv_bin $(system_packages)" "${input_files[@]}")
   case $1 in
     uv.lock | poetry.lock | pylock.toml | 'none declared') resolved=locked ;;
     *) if grep -qs "^$inputs_key " "$cache/python-pinned"; then resolved=$(cut -d' ' -f2 "$cache/python-pinned"); fi ;;
@@ -52,9 +53,14 @@ record_if_pinned() {
 
 # Usage: fill_venv SOURCE. Installs with the download cache.
 fill_venv() {
+  local name
   mark_packages
+  discard_stale_downloads "$(system_packages)" uv
   UV_CACHE_DIR=$downloads/uv install_third_party "$1"
   finish_packages
+  [ -n "$dependency_key" ] || return 0
+  name=$(/usr/bin/python3 -I "$here/lib/dependency_inputs.py" installed "${input_files[@]}")
+  [ -z "$name" ] || forbid_reuse "$name is a local package"
 }
 
 # Makes new packages reproducible, and compiles them.
@@ -72,7 +78,7 @@ finish_packages() {
 }
 
 create_venv() {
-  local create=(uv venv --quiet --no-config --python "$python" .venv)
+  local create=(uv venv --quiet --no-config --no-project --python "$python" .venv)
   if ! "${create[@]}" --seed; then
     warn 'Cannot install pip (see above): continuing without it'
     forbid_reuse
@@ -82,6 +88,9 @@ create_venv() {
 }
 
 install_third_party() {
+  local install=(uv pip install --no-config)
+  # uv does not check whether the file behind a URL has been replaced.
+  [ -n "$dependency_key" ] || install+=(--refresh)
   create_venv
   case $1 in
     uv.lock) sync_uv_lock --no-install-local ;;
@@ -93,17 +102,17 @@ install_third_party() {
         touch .venv/outdated-lock
       fi
       run_tool pipenv requirements >"$TMPDIR/requirements.txt"
-      uv pip install --no-config -r - <"$TMPDIR/requirements.txt"
+      "${install[@]}" -r - <"$TMPDIR/requirements.txt"
       [ "$1" = Pipfile ] || record_if_pinned "$TMPDIR/requirements.txt" ;;
     pdm.lock)
       PDM_CHECK_UPDATE=false run_tool pdm export --prod --no-hashes --output "$TMPDIR/requirements.txt"
-      uv pip install --no-config -r - <"$TMPDIR/requirements.txt"
+      "${install[@]}" -r - <"$TMPDIR/requirements.txt"
       record_if_pinned "$TMPDIR/requirements.txt" ;;
     requirements.txt)
-      uv pip install --no-config -r requirements.txt
+      "${install[@]}" -r requirements.txt
       record_if_pinned requirements.txt ;;
-    pylock.toml | pyproject.toml) uv pip install --no-config -r "$1" ;;
-    setup.py) uv pip install --no-config . ;;
+    pylock.toml | pyproject.toml) "${install[@]}" -r "$1" ;;
+    setup.py) "${install[@]}" . ;;
     *) echo 'No dependencies' ;;
   esac
 }
@@ -120,5 +129,6 @@ installed_packages() { printf '%s\n' "$python" .venv/lib/python*/site-packages/*
 # For installations that are not a layer, but may be large.
 use_download_cache() {
   fetch_downloads
+  discard_stale_downloads "$(system_packages)" uv
   export UV_CACHE_DIR=$downloads/uv
 }

@@ -75,10 +75,8 @@ configure_pnpm() {
   grep -qs '^strictDepBuilds:' pnpm-workspace.yaml || pnpm_default strict_dep_builds false
   # The buildpack installs the Node.js of devEngines.
   has_old_defaults || [[ $(dev_engines runtime) != node\ * ]] || pnpm_default runtime false
-  # A cached result of an install script lacks the browser that the script downloads.
-  if grep -qsE 'puppeteer|playwright' pnpm-lock.yaml package.json; then
-    export npm_config_side_effects_cache=false pnpm_config_side_effects_cache=false
-  fi
+  # A cached result of an install script misses changes of the project, and lacks a browser that the script downloads.
+  export npm_config_side_effects_cache=false pnpm_config_side_effects_cache=false
 }
 
 # Usage: pnpm_default SETTING VALUE. Sets the variable of a setting, unless the app has it in either spelling.

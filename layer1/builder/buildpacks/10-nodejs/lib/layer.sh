@@ -38,7 +38,7 @@ find_install_key() {
   read -ra words <<<"$result"
   scripts=("${words[@]:2}")
   is_pinned "$manager" || day=$(today)
-  key=$(layer_key "$manager ${words[1]} $day $(system_packages)" "$HOME"/{.npmrc,.yarnrc,.yarnrc.yml,.bunfig.toml})
+  key=$(layer_key "$manager ${words[1]} $day $(system_packages)")
 }
 
 # Whether the install fails rather than select a version that the lock file lacks.
@@ -58,12 +58,12 @@ is_pinned() {
 install_and_check() {
   local reason
   use_downloads "$1"
+  # heroku-prebuild may have created an archive.
+  ! has_script heroku-prebuild || discard_stale_downloads '' npm yarn pnpm bun
   install_packages "$1"
   [ -n "$key" ] || return 0
   reason=$(/usr/bin/python3 -I "$here/lib/reuse.py" installed)
-  [ -n "$reason" ] || return 0
-  echo "The next build installs again, because $reason"
-  forbid_reuse
+  [ -z "$reason" ] || forbid_reuse "$reason"
 }
 
 # Makes the package managers use the download cache. Without this, they start with empty caches.
@@ -71,8 +71,16 @@ use_downloads() {
   [ "$npm_config_cache" != "$downloads/npm" ] || return 0
   fetch_downloads
   [ "${NODE_MODULES_CACHE:-}" != false ] || discard "$downloads"/{npm,yarn,pnpm,bun} "$cache/next"
+  discard_stale_downloads '' npm yarn pnpm bun
+  # Yarn, pnpm and Bun do not revalidate a URL that they have cached.
+  ! has_unlocked_url "$1" || discard "$downloads"/{yarn,pnpm,bun}
   export npm_config_cache=$downloads/npm BUN_INSTALL_CACHE_DIR=$downloads/bun
   is_berry "$1" || export YARN_CACHE_FOLDER=$downloads/yarn
+}
+
+has_unlocked_url() {
+  ! is_pinned "$1" &&
+    jq -e 'any(.dependencies, .devDependencies, .optionalDependencies | objects | .[]; tostring | test("^https?:"))' package.json >/dev/null
 }
 
 # Whether the remaining scripts seem to download packages or to read pnpm's store. SvelteKit's adapter-auto adds an adapter.

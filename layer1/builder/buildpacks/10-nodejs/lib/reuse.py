@@ -1,5 +1,7 @@
 """Decides whether installed packages can be reused by the next build. Runs in the directory where they are installed.
 
+Every setting and every source of a package must match a list of what is known to read no other file.
+
 Usage: reuse.py inputs MANAGER TOP   prints "key HASH [SCRIPT…]" or "reinstall REASON", before the install. The SCRIPTs are
                                      the project's own, which must then run after the install, in every build.
        reuse.py installed            prints why the installed packages must not be reused, if there is a reason.
@@ -14,6 +16,10 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+sys.dont_write_bytecode = True
+sys.path.insert(0, os.path.dirname(__file__))
+import install_settings
+
 Manifest = dict[str, Any]
 
 LOCKS = re.compile(r"package-lock\.json|npm-shrinkwrap\.json|yarn\.lock|pnpm-lock(\..*)?\.yaml|bun\.lockb?")
@@ -22,20 +28,16 @@ OTHER_INPUTS = re.compile(r"package\.json|\.yarnclean|\.env\.yarn|\.pnp\..*|.*\.
 UNSAFE_FILES = re.compile(r"node_modules|\.pnpmfile\.[cm]?js|pnpmfile\.js|package\.(yaml|json5)")
 ARCHIVES = (".tgz", ".tar.gz", ".tar")
 SKIPPED = {".git", ".venv", ".apt", ".heroku", "node_modules"}
-# The members of package.json that name packages or patches.
-SOURCES = re.compile(r".*[dD]ependencies|overrides|resolutions|pnpm|catalogs?|workspaces")
-LOCAL_PACKAGE = re.compile(r"""(?:\b(?:file|link|portal|exec):|": "(?=\.\.?/|~?/))([^"'\n]*)""")
+# The members of package.json that name packages.
+SOURCES = re.compile(r"(dev|optional|peer)Dependencies|dependencies|overrides|resolutions|catalogs?")
+# A range or tag, an alias, a member of the workspace, or a reference to another entry.
+REGISTRY_PACKAGE = re.compile(r"(?!\.)[\w\s.^~<>=|*+-]*|(npm|jsr|workspace|catalog|runtime):.*|\$[\w@/.-]+")
+LOCAL_ARCHIVE = re.compile(r"(?:file:)?((?!~)[\w@+./ -]+\.(?:tgz|tar\.gz|tar))")
+YARN_PATCH = re.compile(r"patch:@?[^@]+@(?:npm(?::|%3A))?[\w.^~-]+#(?:optional!)?(?:~/)?[\w@+./-]+\.(?:patch|diff)(?:::.*)?")
 # A repository or URL, in any of npm's spellings.
-REMOTE_PACKAGE = re.compile(r"(git[\w+]*|https?|gist|bitbucket):.*|git@.*|[\w-][\w.-]*/[\w.-]+(#.*)?")
+REMOTE_PACKAGE = re.compile(r"(git(\+(https?|ssh))?|github|gitlab|https?|gist|bitbucket):.*|git@.*|[\w-][\w.-]*/[\w.-]+(#.*)?")
 # Packages name their binaries after the platform. Package managers only warn if they cannot download one.
 PLATFORM_PACKAGE = re.compile(rf".*\blinux-{'arm64' if os.uname().machine == 'aarch64' else 'x64'}(-gnu|-glibc)?")
-# Settings that name other settings files, run other code, copy members, or put packages outside the project.
-UNSAFE_SETTINGS = re.compile(
-    r"pnpmfile|inject\w*|config_?dependencies|script.?shell|userconfig|globalconfig|rc_filename"
-    r"|global.?(virtual.?)?store\W+true|virtual.?store.?dir\b|modules.?(dir|folder)|cache.?folder|yarn_enable_global_cache=(true|1)"
-    r"|plugins/(?!@yarnpkg/plugin-(constraints|interactive-tools|stage|typescript|version|workspace-tools)\.)[\w@/.-]+",
-    re.IGNORECASE,
-)
 INSTALL_SCRIPTS = ("preinstall", "install", "postinstall")
 PROJECT_SCRIPTS = (
     *INSTALL_SCRIPTS,
@@ -108,54 +110,118 @@ def member_inputs(path: Path, manifest: Manifest) -> list[Path]:
     return [path.parent / str(file) for file in (commands.values() if isinstance(commands, dict) else [commands])]
 
 
-def check_local_packages(sources: str, locks: str) -> None:
-    # In lock files, other protocols also stand for the members of a workspace.
-    for path in LOCAL_PACKAGE.findall(sources) + re.findall(r"""(?<![\w-])file:([^\s"',:(#][^"',:(#\n]*)""", locks):
-        if not path.strip().endswith((*ARCHIVES, ".patch", ".diff")):
-            raise NotReusableError(f"{path.strip()} is a local package")
+def read_own_manifest(path: Path) -> Manifest:
+    manifest = read_manifest(path)
+    if not manifest and re.sub(r"\s", "", read_text(path)) != "{}":
+        raise NotReusableError(f"{path} is not a JSON object")
+    return manifest
 
 
-def check_remote_packages(manifest: Manifest) -> None:
-    for member, packages in manifest.items():
-        if member.lower().endswith("dependencies") and isinstance(packages, dict):
-            for name, version in packages.items():
-                if REMOTE_PACKAGE.fullmatch(str(version)) and not re.search(r"#[0-9a-f]{40}$", version):
-                    raise NotReusableError(f"{name} is from a repository or URL, and there is no lock file")
+def strings(value: object) -> Iterator[str]:
+    if isinstance(value, dict):
+        for inner in value.values():
+            yield from strings(inner)
+    elif isinstance(value, str):
+        yield value
+
+
+def manifest_specifiers(manifest: Manifest) -> Iterator[str]:
+    # Bun also reads catalogs from the member workspaces.
+    for table in (manifest, manifest.get("workspaces"), manifest.get("pnpm")):
+        for name, value in table.items() if isinstance(table, dict) else []:
+            if SOURCES.fullmatch(name) or name == "packageExtensions":
+                yield from strings(value)
+
+
+def yaml_specifiers(text: str, origin: Path) -> Iterator[str]:
+    """The values of nested block mappings."""
+    for line in filter(str.strip, text.split("\n")):
+        entry = re.fullmatch(r"""\s*(?:"[^"]*"|'[^']*'|[^\s"'{\[*&][^{]*?):(?:\s+("[^"]*"|'[^']*'|[^\s{\[*&|>].*?))?\s*|\{\}""", line)
+        if not entry:
+            raise NotReusableError(f"{origin} has YAML that only the package manager can read")
+        yield install_settings.unquote(entry[1] or "")
+
+
+def package_files(specifier: str, directory: Path, is_locked: bool) -> list[Path]:
+    """The local files that a dependency is installed from, except for patches."""
+    if archive := LOCAL_ARCHIVE.fullmatch(specifier):
+        if not (directory / archive[1]).is_dir():
+            return [directory / archive[1]]
+    # Yarn 1 takes any text for a directory, if that has a package.
+    elif specifier and os.path.exists(directory / specifier / "package.json"):
+        pass
+    elif REGISTRY_PACKAGE.fullmatch(specifier) or YARN_PATCH.fullmatch(specifier):
+        return []
+    elif REMOTE_PACKAGE.fullmatch(specifier):
+        if is_locked or re.search(r"#[0-9a-f]{40}$", specifier):
+            return []
+        raise NotReusableError("a package is from a repository or URL, and there is no lock file")
+    # A URL of an unknown kind may have credentials.
+    raise NotReusableError(f"{re.sub(r'//.*@', '//', specifier)} may be a local package")
+
+
+def check_lock_files(locks: str) -> None:
+    """Finds indirect dependencies on local directories."""
+    for path in re.findall(r"""(?<![\w-])file:([^\s"',:(#][^"',:(#}\n]*)""", locks):
+        if not path.strip().endswith(ARCHIVES):
+            raise NotReusableError(f"{path.strip()} may be a local package")
+
+
+def read_settings(files: list[Path], manifests: dict[Path, Manifest]) -> list[tuple[Path, str, str]]:
+    """Each setting's file, name and value, if all of them are known."""
+    settings = [(Path(variable), name, value) for variable, name, value in install_settings.from_variables()]
+    for path in files:
+        try:
+            settings += [(path, name, value) for name, value in install_settings.from_file(path)]
+        except (ValueError, AttributeError):
+            raise NotReusableError(f"{path} has syntax that only the package manager can read") from None
+    for path, manifest in manifests.items():
+        if isinstance(pnpm := manifest.get("pnpm"), dict):
+            settings += [(path, name, json.dumps(value, ensure_ascii=False)) for name, value in pnpm.items()]
+        if '"injected": true' in json.dumps(manifest.get("dependenciesMeta")):
+            settings.append((path, "injected", "true"))
+    for path, name, value in settings:
+        if not install_settings.is_known(name, value):
+            raise NotReusableError(f"{path} sets {name.rpartition(':')[2]}, which may refer to other files")
+    return settings
 
 
 def inputs(manager: str, top: str) -> str:
     files = list(project_files(top))
-    manifests = {path: read_manifest(path) for path in files if path.name == "package.json"}
-    is_workspace = any("workspaces" in manifest for manifest in manifests.values()) or any(
-        path.name == "pnpm-workspace.yaml" and re.search(r"packages\W*:", read_text(path)) for path in files
+    is_workspace = any(
+        (path.name == "package.json" and "workspaces" in read_manifest(path))
+        or (path.name == "pnpm-workspace.yaml" and re.search(r"packages\W*:", read_text(path)))
+        for path in files
     )
     # Outside a workspace, subdirectories with a package.json are other projects.
     own = [path for path in files if is_workspace or set(path.parent.parts) <= {".."}]
     for path in own:
         if UNSAFE_FILES.fullmatch(path.name):
             raise NotReusableError(f"the project has {path}")
+    own += [Path.home() / name for name in (".npmrc", ".yarnrc", ".yarnrc.yml", ".bunfig.toml")]
     own = [path for path in own if path.is_file()]
-    manifests = {path: manifests[path] for path in own if path in manifests}
-    sources = json.dumps(
-        [value for manifest in manifests.values() for name, value in manifest.items() if SOURCES.fullmatch(name)],
-        ensure_ascii=False,
-    )
-    variables = sorted(f"{name}={value}" for name, value in os.environ.items() if re.match("(?i)(p?npm|yarn|bun)_", name))
-    locks = "\n".join(read_text(path) for path in own if LOCKS.fullmatch(path.name))
-    settings = "\n".join(re.sub(r"(?m)^\s*#.*", "", read_text(path)) for path in own if SETTINGS.fullmatch(path.name))
-    sources += settings
-    settings = "\n".join([settings, *variables])
-    if setting := UNSAFE_SETTINGS.search(settings) or re.search(r'injected(?=": true)|configDependencies', sources):
-        raise NotReusableError(f"the project sets {setting[0]}")
-    check_local_packages(sources, locks)
-    if not locks:
-        for manifest in manifests.values():
-            check_remote_packages(manifest)
-    scripts = deferred_scripts(manager, settings)
-
     found = [path for path in own if any(kind.fullmatch(path.name) for kind in (LOCKS, SETTINGS, OTHER_INPUTS))]
+
+    manifests = {path: read_own_manifest(path) for path in own if path.name == "package.json"}
+    settings = read_settings([path for path in own if SETTINGS.fullmatch(path.name)], manifests)
+    locks = "\n".join(read_text(path) for path in own if LOCKS.fullmatch(path.name))
+    specifiers = [(path, specifier) for path, manifest in manifests.items() for specifier in manifest_specifiers(manifest)]
+    for path, name, value in settings:
+        if path not in manifests and install_settings.PACKAGES.fullmatch(install_settings.normalize(name)):
+            specifiers += [(path, specifier) for specifier in yaml_specifiers(value, path)]
+    for path, specifier in specifiers:
+        found += package_files(specifier, path.parent, bool(locks))
+    check_lock_files(locks)
+    scripts = deferred_scripts(manager, " ".join(name for _, name, _ in settings))
+
+    # These name patches and Yarn's own program, which can be anywhere.
+    mentions = "\n".join(
+        [value for _, name, value in settings if install_settings.FILES.fullmatch(install_settings.normalize(name))]
+        + [specifier for _, specifier in specifiers]
+        + [file for manifest in manifests.values() for file in strings(manifest.get("patchedDependencies"))]
+    )
     for path in files:
-        is_mentioned = path.name in sources or (path.name.endswith(ARCHIVES) and path.name in locks)
+        is_mentioned = path.name in mentions or (path.name.endswith(ARCHIVES) and path.name in locks)
         # Bun's settings can use the variables of .env files.
         is_for_bun = manager == "bun" and path.name.startswith(".env")
         if is_mentioned or is_for_bun or {".yarn", "patches"} & set(path.parts):
@@ -165,6 +231,7 @@ def inputs(manager: str, top: str) -> str:
     for path, manifest in manifests.items():
         if path.parent != Path():
             found += member_inputs(path, manifest)
+    variables = [f"{variable}={value}" for variable, _, value in install_settings.from_variables()]
     return " ".join(["key", digest(variables, found), *scripts])
 
 
