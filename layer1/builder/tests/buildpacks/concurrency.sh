@@ -186,4 +186,12 @@ test_puma_gets_threads_that_the_pool_can_serve() {
   same "$(threads)" ''
 }
 
+test_only_puma_apps_load_the_longer_write_timeout() {
+  options() { value 02-ruby 'ruby_bin=/usr/bin; write_profile'; env RUBYOPT=-W0 bash -c '. .profile.d/ruby.sh; echo "$RUBYOPT"'; }
+  same "$(options)" -W0
+  put Gemfile.lock '    puma (6.6.0)'
+  same "$(options)" "-r$app/.flynn/ruby/flynn_puma.rb -W0"
+  cmp .flynn/ruby/flynn_puma.rb "$packs/02-ruby/lib/flynn_puma.rb"
+}
+
 run_tests "$@"

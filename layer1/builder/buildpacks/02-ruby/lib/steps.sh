@@ -152,6 +152,13 @@ rails_threads() {
   fi
 }
 
+# Prints the profile's line that loads flynn_puma.rb. RUBYOPT cannot have a path with spaces.
+extend_puma_timeout() {
+  grep -qsw puma Gemfile.lock Procfile && [[ $build != *[[:space:]]* ]] || return 0
+  install -D -m 644 "$packs/02-ruby/lib/flynn_puma.rb" .flynn/ruby/flynn_puma.rb
+  echo "export RUBYOPT=\"-r$build/.flynn/ruby/flynn_puma.rb\${RUBYOPT:+ \$RUBYOPT}\""
+}
+
 write_profile() {
   mkdir -p .profile.d
   cat >.profile.d/ruby.sh <<PROFILE
@@ -161,6 +168,7 @@ export RACK_ENV="\${RACK_ENV:-production}" RAILS_ENV="\${RAILS_ENV:-production}"
 export RAILS_SERVE_STATIC_FILES="\${RAILS_SERVE_STATIC_FILES:-enabled}" RAILS_LOG_TO_STDOUT="\${RAILS_LOG_TO_STDOUT:-enabled}"
 PROFILE
   remove_node_concurrency_profile
+  extend_puma_timeout >>.profile.d/ruby.sh
   if ! has_connection_pool && ! has_old_defaults; then
     echo "export PUMA_MAX_THREADS=\"\${PUMA_MAX_THREADS:-\${MAX_THREADS:-$puma_threads}}\"" >>.profile.d/ruby.sh
   fi

@@ -56,6 +56,8 @@ ErrorLog /dev/stderr
 TypesConfig /etc/mime.types
 StartServers 1
 KeepAliveTimeout 95
+# A socket to a slow visitor can stay full for minutes. The router disconnects visitors that stall.
+Timeout 600
 # The router accepts 64 KiB of headers, and bodies of any size.
 LimitRequestLine 65536
 LimitRequestFieldSize 65536

@@ -41,6 +41,8 @@ http {
   sendfile on;
   server_tokens off;
   keepalive_timeout 95;
+  # A socket to a slow visitor can stay full for minutes. The router disconnects visitors that stall.
+  send_timeout 600s;
   client_max_body_size 0;
   # The router accepts 64 KiB of headers in both directions.
   large_client_header_buffers 4 64k;
