@@ -29,8 +29,7 @@ fn main() -> anyhow::Result<ExitCode> {
 
 #[tokio::main(flavor = "current_thread")]
 async fn serve(words: &[OsString]) -> anyhow::Result<()> {
-    let variable = |name: &str| std::env::var(name).unwrap_or_default();
-    let port = match variable("PORT").as_str() {
+    let port = match std::env::var("PORT").unwrap_or_default().as_str() {
         "" => 8080,
         text => text
             .parse()
@@ -45,7 +44,7 @@ async fn serve(words: &[OsString]) -> anyhow::Result<()> {
     }
     let tasks = Tasks::root("static");
     let listen = ([0, 0, 0, 0], port).into();
-    site::start(settings, listen, &variable("FLYNN_RELEASE_ID"), &tasks).await?;
+    site::start(settings, listen, &tasks).await?;
     kit_tasks::terminate_signal().await?;
     tasks.shutdown(GRACE).await;
     Ok(())

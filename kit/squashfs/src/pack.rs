@@ -24,6 +24,8 @@ pub enum Times {
     Kept,
     /// All zero, so that the same files give the same layer.
     Zero,
+    /// Those of the tar stream, but no later than this Unix time. The same stream gives the same layer.
+    ClampedTo(u64),
 }
 
 /// Creates `file`, compressed with lz4, from the tar stream that `write` produces. The inner result is that of `write`.
@@ -54,6 +56,7 @@ fn sqfstar(file: &Path, times: Times, options: &[&str]) -> Command {
     match times {
         Times::Kept => command.env_remove("SOURCE_DATE_EPOCH"),
         Times::Zero => command.env("SOURCE_DATE_EPOCH", "0"),
+        Times::ClampedTo(time) => command.env("SOURCE_DATE_EPOCH", time.to_string()),
     };
     command
 }

@@ -10,6 +10,7 @@ use crate::built_files::{self, FileNames};
 use crate::cache::{self, Downloads};
 use crate::config::Config;
 use crate::context::{Build, BuildStage, blocking};
+use crate::dates::Dates;
 use crate::dependencies::{self, Dependencies};
 use crate::error::BuildError;
 use crate::image::Image;
@@ -73,7 +74,8 @@ async fn steps(
     let known = runtime::restore(&build).await;
     ignore(&build)?;
     let sources = built_files::file_names(&layout.app);
-    let mut dependencies = Dependencies::load(&build)?;
+    let dates = Dates::choose(config).await;
+    let mut dependencies = Dependencies::load(&build, dates.clone())?;
     let mut downloads = Downloads::default();
     let compiled = tokio::select! {
         compiled = select::compile(&build) => compiled,
@@ -91,7 +93,7 @@ async fn steps(
     };
     let layers = dependencies.finish(&build).await?;
     dependencies.record(&build)?;
-    publish::slug(&build, known, layers, &info).await?;
+    publish::slug(&build, known, layers, dates, &info).await?;
     if config.reports_published {
         output.published();
     }

@@ -222,7 +222,7 @@ fn pack(cache: &Path, only: Option<&[PathBuf]>, to: File) -> io::Result<()> {
     let stdin = packing.stdin.take().map(|stdin| io::BufWriter::with_capacity(256 << 10, stdin));
     let written = match (stdin, only) {
         (Some(stdin), None) => pack::archive(&tree, &HashSet::new(), &[], stdin),
-        (Some(stdin), Some(paths)) => pack::archive_entries(&tree, paths, stdin),
+        (Some(stdin), Some(paths)) => pack::archive_entries(&tree, paths, None, stdin),
         (None, _) => Err(io::ErrorKind::BrokenPipe.into()),
     };
     let status = packing.wait()?;

@@ -76,6 +76,8 @@ pub struct Config {
     pub submodules: slug::Submodules,
     /// The IDs of the runtime and dependency layers that are mounted in this job.
     pub mounted_layers: Vec<String>,
+    /// The [`slug::META_DATE`] values of the current slug's layers.
+    pub layer_dates: Vec<String>,
     /// The ID of the job's image.
     pub build_image: String,
     /// Whether to report that the artifact exists before the caches are saved.
@@ -172,6 +174,7 @@ impl Config {
         };
         let submodules = get(slug::SUBMODULES_VARIABLE).map(|json| serde_json::from_str(&json));
         let mounted = get(slug::MOUNTED_LAYERS_VARIABLE).unwrap_or_default();
+        let dates = get(slug::DATES_VARIABLE).unwrap_or_default();
         let shared = get(slug::SHARED_VARIABLE).map(|json| serde_json::from_str(&json));
         let install = get(slug::INSTALL_VARIABLE).map(|json| serde_json::from_str(&json));
         let bases = get(BuildContext::BASE_IMAGES_VARIABLE).map(|json| serde_json::from_str(&json));
@@ -199,6 +202,7 @@ impl Config {
                 .map_err(ConfigError::Submodules)?
                 .unwrap_or_default(),
             mounted_layers: mounted.split_terminator(',').map(str::to_owned).collect(),
+            layer_dates: dates.split_terminator(',').map(str::to_owned).collect(),
             build_image: get(slug::BUILD_IMAGE_VARIABLE).unwrap_or_default(),
             reports_published: get(slug::REPORT_PUBLISHED_VARIABLE).is_some(),
             shared_runtimes: shared.transpose().map_err(ConfigError::Runtimes)?.unwrap_or_default(),

@@ -12,6 +12,7 @@ mod cache;
 mod config;
 mod contents;
 mod context;
+mod dates;
 mod delta;
 mod dependencies;
 mod disk;

@@ -1,4 +1,4 @@
-//! Packs directories into tar streams and squashfs layers. Layers are reproducible: sorted, without timestamps, with a
+//! Packs directories into tar streams and squashfs layers. Layers are reproducible: sorted, with a single date and a
 //! single owner.
 
 use std::collections::{HashMap, HashSet};
@@ -29,16 +29,21 @@ pub(crate) struct Tree<'a> {
 
 impl<'a> Tree<'a> {
     /// The app's directory, as it is in a slug.
-    pub(crate) fn app(directory: &'a Path) -> Self {
-        Self { directory, name: "app", owner: User::FLYNN, timestamps: TimestampPolicy::Zero }
+    pub(crate) fn app(directory: &'a Path, date: u64) -> Self {
+        Self {
+            directory,
+            name: "app",
+            owner: User::FLYNN,
+            timestamps: TimestampPolicy::Fixed(date),
+        }
     }
 }
 
 /// How modification times are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimestampPolicy {
-    /// All zero, so that identical files produce identical archives.
-    Zero,
+    /// All the same Unix time, so that identical files produce identical archives.
+    Fixed(u64),
     /// Preserved, because build tools compare the times of cached files.
     Kept,
 }
@@ -58,32 +63,17 @@ pub(crate) struct Packed {
     pub layer: Layer,
 }
 
-/// Creates and verifies a squashfs layer from a directory without the `excluded` paths, and from generated files.
+/// Creates and verifies a squashfs layer from the tar stream that `write` produces. `date` is its newest Unix time.
 pub(crate) fn layer(
-    tree: &Tree<'_>,
-    excluded: &HashSet<PathBuf>,
-    generated: &[GeneratedFile],
     file: PathBuf,
+    date: u64,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> io::Result<Packed> {
-    kit_squashfs::from_tar(&file, Times::Zero, |to| archive(tree, excluded, generated, to))??;
+    kit_squashfs::from_tar(&file, Times::ClampedTo(date), write)??;
     Ok(Packed { layer: digest(&file)?, file })
 }
 
-/// Like [`layer`], for some entries of a tree. Build code may be running and could replace a directory by a link, so
-/// only files of `build_user` are read.
-pub(crate) fn layer_of_entries(
-    tree: &Tree<'_>,
-    names: &[&Path],
-    build_user: Option<User>,
-    file: PathBuf,
-) -> io::Result<Packed> {
-    kit_squashfs::from_tar(&file, Times::Zero, |to| {
-        Writer { required_owner: build_user, ..Writer::new(tree, to) }.entries(names)
-    })??;
-    Ok(Packed { layer: digest(&file)?, file })
-}
-
-/// Writes a complete tar stream.
+/// Writes a tar stream of a tree without the `excluded` paths, and of generated files.
 pub(crate) fn archive(
     tree: &Tree<'_>,
     excluded: &HashSet<PathBuf>,
@@ -105,12 +95,14 @@ pub(crate) fn archive(
 }
 
 /// Writes a tar stream of some entries of a tree, given by relative paths. Directories are written without contents.
+/// With `required_owner`, only that user's files are read: running build code could replace a directory by a link.
 pub(crate) fn archive_entries(
     tree: &Tree<'_>,
-    names: &[PathBuf],
+    names: &[impl AsRef<Path>],
+    required_owner: Option<User>,
     to: impl Write,
 ) -> io::Result<()> {
-    Writer::new(tree, to).entries(names)
+    Writer { required_owner, ..Writer::new(tree, to) }.entries(names)
 }
 
 /// Yields `a` and `a/b` for `a/b/c`.
@@ -220,7 +212,7 @@ impl<'a, W: Write> Writer<'a, W> {
         header.set_uid(self.tree.owner.uid.into());
         header.set_gid(self.tree.owner.gid.into());
         header.set_mtime(match self.tree.timestamps {
-            TimestampPolicy::Zero => 0,
+            TimestampPolicy::Fixed(date) => date,
             TimestampPolicy::Kept => u64::try_from(metadata.mtime()).unwrap_or(0),
         });
         header
@@ -272,6 +264,13 @@ mod tests {
     use super::*;
     use std::os::unix::fs::symlink;
 
+    const DATE: u64 = 1_000_000_000;
+
+    fn pack(root: &Path, generated: &[GeneratedFile], file: PathBuf) -> Packed {
+        let tree = Tree::app(root, DATE);
+        layer(file, DATE, |to| archive(&tree, &HashSet::new(), generated, to)).unwrap()
+    }
+
     fn sample(root: &Path, order: &[&str]) {
         fs::create_dir_all(root.join("b/deep")).unwrap();
         for name in order {
@@ -292,13 +291,12 @@ mod tests {
             let root = dir.path().join(order[0]);
             sample(&root, &order);
             let file = dir.path().join(format!("{}.squashfs", order[0]));
-            layer(&Tree::app(&root), &HashSet::new(), &generated, file).unwrap().layer.id
+            pack(&root, &generated, file).layer.id
         });
         assert_eq!(ids[0], ids[1]);
         fs::write(dir.path().join("a/a"), "other").unwrap();
         let file = dir.path().join("a.squashfs");
-        let changed =
-            layer(&Tree::app(&dir.path().join("a")), &HashSet::new(), &generated, file).unwrap();
+        let changed = pack(&dir.path().join("a"), &generated, file);
         assert_ne!(changed.layer.id, ids[0]);
         assert_eq!(changed.layer.length, fs::metadata(&changed.file).unwrap().len());
     }
@@ -310,13 +308,14 @@ mod tests {
         drop(std::os::unix::net::UnixListener::bind(dir.path().join("socket")).unwrap());
         let generated = [GeneratedFile { path: "etc/group", text: String::new() }];
         let mut bytes = Vec::new();
-        archive(&Tree::app(dir.path()), &HashSet::new(), &generated, &mut bytes).unwrap();
+        archive(&Tree::app(dir.path(), DATE), &HashSet::new(), &generated, &mut bytes).unwrap();
         let mut archive = tar::Archive::new(bytes.as_slice());
         let mut found = Vec::new();
         for entry in archive.entries().unwrap() {
             let entry = entry.unwrap();
             let header = entry.header();
-            assert_eq!(header.mtime().unwrap(), 0);
+            let is_app = entry.path().unwrap().starts_with("app");
+            assert_eq!(header.mtime().unwrap(), if is_app { DATE } else { 0 });
             assert_eq!(header.mode().unwrap() & 0o7000, 0);
             found.push((entry.path().unwrap().display().to_string(), header.uid().unwrap()));
         }

@@ -9,10 +9,11 @@ use slug::SlugInfo;
 
 use crate::config::User;
 use crate::context::{Build, blocking};
+use crate::dates::{Dates, Role};
 use crate::dependencies::DependencyLayers;
 use crate::error::BuildError;
 use crate::image::Image;
-use crate::pack::{self, GeneratedFile, Packed, Tree};
+use crate::pack::{self, GeneratedFile, Packed};
 use crate::{architecture, layout, libraries, runtime, source};
 
 /// How many missing libraries are reported.
@@ -23,6 +24,7 @@ pub(crate) async fn slug(
     build: &Build<'_>,
     known: runtime::Reusable,
     dependencies: DependencyLayers,
+    dates: Dates,
     info: &SlugInfo,
 ) -> Result<(), BuildError> {
     let runtimes = runtime::pack(build, &known).await?;
@@ -30,7 +32,7 @@ pub(crate) async fn slug(
     warn_missing_libraries(build, &runtimes, dependencies.restored).await?;
     warn_amd64_executable(build).await?;
     build.stage.set("packing the slug");
-    let app = pack_app(build, dependencies.excluded).await?;
+    let app = pack_app(build, dependencies.excluded, dates).await?;
     build.output.title("Uploading the build");
     for packed in runtimes.to_store().chain(&dependencies.to_store).chain([&app]) {
         upload(build, packed).await?;
@@ -101,11 +103,16 @@ async fn warn_amd64_executable(build: &Build<'_>) -> Result<(), BuildError> {
     Ok(())
 }
 
-async fn pack_app(build: &Build<'_>, excluded: HashSet<PathBuf>) -> Result<Packed, BuildError> {
+async fn pack_app(
+    build: &Build<'_>,
+    excluded: HashSet<PathBuf>,
+    dates: Dates,
+) -> Result<Packed, BuildError> {
     let (app, file) = (build.layout.app.clone(), build.layout.work.join("slug.squashfs"));
     let generated = accounts(build)?;
     blocking(move || {
-        pack::layer(&Tree::app(&app), &excluded, &generated, file)
+        dates
+            .pack(Role::App, &app, file, |tree, to| pack::archive(tree, &excluded, &generated, to))
             .map_err(BuildError::io("cannot pack the slug"))
     })
     .await

@@ -320,9 +320,10 @@ async fn pack_one(
 fn pack_layer(runtimes: &Path, name: &str, version: &str, file: PathBuf) -> io::Result<Packed> {
     let (directory, name) =
         (runtimes.join(name).join(version), format!("runtimes/{name}/{version}"));
-    let tree =
-        Tree { directory: &directory, name: &name, owner: ROOT, timestamps: TimestampPolicy::Zero };
-    pack::layer(&tree, &HashSet::new(), &[], file)
+    // Runtimes have no date, so that every build of every app packs the same layer.
+    let timestamps = TimestampPolicy::Fixed(0);
+    let tree = Tree { directory: &directory, name: &name, owner: ROOT, timestamps };
+    pack::layer(file, 0, |to| pack::archive(&tree, &HashSet::new(), &[], to))
 }
 
 /// Fails on the first line that names no installed runtime.

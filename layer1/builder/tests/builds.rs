@@ -3,6 +3,7 @@
 
 mod builds {
     mod buildpacks;
+    mod dates;
     mod dependency_keys;
     mod dependency_layers;
     mod dockerfiles;

@@ -49,18 +49,16 @@ struct Site {
     settings: Settings,
     /// The canonical path of the root directory.
     root: PathBuf,
-    release: String,
     compressed: Compressed,
 }
 
-/// Serves a site. `release` is part of each ETag, because files in a slug have no modification times.
+/// Serves a site.
 ///
 /// # Errors
 /// If the directory does not exist or the address is in use.
 pub async fn start(
     settings: Settings,
     listen: SocketAddr,
-    release: &str,
     tasks: &Tasks,
 ) -> Result<Running, StartError> {
     let root = settings.root.canonicalize();
@@ -68,7 +66,7 @@ pub async fn start(
     let failed = |error| StartError::Listen(listen, error);
     let listener = TcpListener::bind(listen).await.map_err(failed)?;
     let compressed = Compressed::default();
-    let site = Arc::new(Site { settings, root, release: release.to_owned(), compressed });
+    let site = Arc::new(Site { settings, root, compressed });
     let router = Router::new().fallback(handle).with_state(site);
     kit_http::serve(&tasks.child("site"), listener, router).map_err(failed)
 }
@@ -221,11 +219,12 @@ impl Site {
         };
         let kind = media::content_type(path);
         let may_compress = compression::is_compressible(&kind, metadata.len());
-        let part = self.part(status, &metadata, request);
+        let part = requested_part(status, &metadata, request);
         let compressed =
             may_compress && part == Part::Whole && compression::accepts_gzip(request.headers);
-        let tag = self.tag(&metadata, compressed);
-        let mut response = if status == StatusCode::OK && etag_matches(request.headers, &tag) {
+        let tag = etag(&metadata, compressed);
+        let is_cached = tag.as_ref().is_some_and(|tag| etag_matches(request.headers, tag));
+        let mut response = if status == StatusCode::OK && is_cached {
             StatusCode::NOT_MODIFIED.into_response()
         } else if compressed {
             match self.compressed.file(path).await {
@@ -251,31 +250,31 @@ impl Site {
         if compressed {
             set(CONTENT_ENCODING, "gzip");
         }
-        for (name, value) in [(CONTENT_TYPE, kind), (ETAG, tag)] {
-            if let Ok(value) = HeaderValue::from_str(&value) {
+        for (name, value) in [(CONTENT_TYPE, Some(kind)), (ETAG, tag)] {
+            if let Some(Ok(value)) = value.map(HeaderValue::try_from) {
                 headers.insert(name, value);
             }
         }
         response
     }
+}
 
-    /// The requested range. It is ignored if `If-Range` names another version of the file.
-    fn part(&self, status: StatusCode, metadata: &Metadata, request: &FileRequest<'_>) -> Part {
-        let text = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
-        let is_same = text(IF_RANGE).is_none_or(|tag| tag == self.tag(metadata, false));
-        match text(RANGE).filter(|_| status == StatusCode::OK && request.with_body && is_same) {
-            Some(header) => range::part(header, metadata.len()),
-            None => Part::Whole,
-        }
+/// The requested range. It is ignored if `If-Range` names another version of the file.
+fn requested_part(status: StatusCode, metadata: &Metadata, request: &FileRequest<'_>) -> Part {
+    let text = |name| request.headers.get(name).and_then(|value| value.to_str().ok());
+    let is_same = text(IF_RANGE).is_none_or(|tag| Some(tag) == etag(metadata, false).as_deref());
+    match text(RANGE).filter(|_| status == StatusCode::OK && request.with_body && is_same) {
+        Some(header) => range::part(header, metadata.len()),
+        None => Part::Whole,
     }
+}
 
-    fn tag(&self, metadata: &Metadata, compressed: bool) -> String {
-        let modified = metadata.modified().ok();
-        let modified = modified.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-        let modified = modified.unwrap_or_default().as_nanos();
-        let form = if compressed { "-gzip" } else { "" };
-        format!("\"{}-{:x}-{modified:x}{form}\"", self.release, metadata.len())
-    }
+/// Files in the slugs of version 0.6.0 and earlier have no date, and a size alone does not identify their content.
+fn etag(metadata: &Metadata, compressed: bool) -> Option<String> {
+    let modified = metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    let form = if compressed { "-gzip" } else { "" };
+    let tag = format!("\"{:x}-{:x}{form}\"", metadata.len(), modified.as_nanos());
+    (!modified.is_zero()).then_some(tag)
 }
 
 fn immutable(mut response: Response) -> Response {
@@ -409,6 +408,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn the_etag_follows_the_date_and_an_undated_file_has_none() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = fs::File::create(dir.path().join("index.html")).unwrap();
+        let settings = Settings { root: dir.path().to_owned(), ..Settings::default() };
+        let tasks = Tasks::root("test");
+        let running = start(settings, ([127, 0, 0, 1], 0).into(), &tasks).await.unwrap();
+        let client = Client::new(&format!("http://{}", running.addr())).unwrap();
+
+        let mut tags = Vec::new();
+        for date in [0, 1, 2] {
+            file.set_modified(UNIX_EPOCH + Duration::from_secs(date)).unwrap();
+            let response = client.send_raw(Request::get("/")).await.unwrap();
+            tags.push(response.headers().get(ETAG).cloned());
+        }
+
+        assert!(matches!(&tags[..], [None, Some(old), Some(new)] if old != new), "{tags:?}");
+        running.stop(Duration::from_secs(30)).await;
+    }
+
+    #[tokio::test]
     async fn only_public_files_are_served() {
         let dir = tempfile::tempdir().unwrap();
         files(dir.path());
@@ -418,7 +437,7 @@ mod tests {
             ..Settings::default()
         };
         let tasks = Tasks::root("test");
-        let running = start(settings, ([127, 0, 0, 1], 0).into(), "r1", &tasks).await.unwrap();
+        let running = start(settings, ([127, 0, 0, 1], 0).into(), &tasks).await.unwrap();
         let client = Client::new(&format!("http://{}", running.addr())).unwrap();
         for (path, status, text) in [
             ("/", 200, "this is index.html"),
@@ -470,7 +489,7 @@ mod tests {
         }
         let settings = Settings::load(dir.path()).unwrap();
         let tasks = Tasks::root("test");
-        let running = start(settings, ([127, 0, 0, 1], 0).into(), "r1", &tasks).await.unwrap();
+        let running = start(settings, ([127, 0, 0, 1], 0).into(), &tasks).await.unwrap();
         let client = Client::new(&format!("http://{}", running.addr())).unwrap();
         let get = async |path: &str, name: &'static str, value: &str| {
             let name = axum::http::HeaderName::from_static(name);
@@ -552,7 +571,7 @@ mod tests {
         let fallback = Some("index.html".into());
         let settings = Settings { fallback, ..Settings::load(dir.path()).unwrap() };
         let tasks = Tasks::root("test");
-        let running = start(settings, ([127, 0, 0, 1], 0).into(), "r1", &tasks).await.unwrap();
+        let running = start(settings, ([127, 0, 0, 1], 0).into(), &tasks).await.unwrap();
         let client = Client::new(&format!("http://{}", running.addr())).unwrap();
         for (path, accept, want) in cases {
             let request = Request::get(path).header(ACCEPT, accept).unwrap();

@@ -39,6 +39,10 @@ pub const META_TOOLS: &str = "slugbuilder.tools";
 /// Artifact metadata: a JSON list of layers with the app's installed dependencies, for its next build. As metadata of a
 /// layer in the manifest, it marks dependencies and names their install.
 pub const META_DEPENDENCIES: &str = "slugbuilder.dependencies";
+/// Layer metadata: `DATE:FINGERPRINT`, the Unix time of the layer's files and a hash of everything else in it.
+pub const META_DATE: &str = "slugbuilder.date";
+/// The variable of a build job with the [`META_DATE`] values of the current slug's layers, separated by commas.
+pub const DATES_VARIABLE: &str = "LAYER_DATES";
 /// Artifact metadata: present if the builder ensured that each runtime and tool layer holds nothing but its runtime.
 pub const META_RUNTIMES_VERIFIED: &str = "slugbuilder.runtimes_verified";
 /// Its value if those layers were also compared with their files. Layers with the earlier value, `true`, may be corrupt.

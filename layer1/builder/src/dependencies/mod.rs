@@ -18,6 +18,7 @@ use kit_artifact::Layer;
 use kit_units::format_iec_size;
 
 use crate::context::{Build, blocking};
+use crate::dates::{Dates, Role};
 use crate::error::BuildError;
 use crate::listing::{Difference, Listing};
 use crate::pack::{self, Packed};
@@ -36,6 +37,7 @@ pub(crate) struct Dependencies {
     recorded: Vec<Entry>,
     /// The hash of the variables, from before build code could change their files.
     variables: String,
+    dates: Dates,
     running: Option<Running>,
     installs: Vec<Install>,
 }
@@ -77,11 +79,12 @@ pub(crate) struct DependencyLayers {
 
 impl Dependencies {
     /// Call this after the cache is restored and before any build code runs.
-    pub(crate) fn load(build: &Build<'_>) -> Result<Self, BuildError> {
+    pub(crate) fn load(build: &Build<'_>, dates: Dates) -> Result<Self, BuildError> {
         let variables = record::hash_variables(build);
         Ok(Self {
             recorded: record::take(build.layout),
             variables: variables.map_err(BuildError::io("cannot read the app's environment"))?,
+            dates,
             running: None,
             installs: Vec::new(),
         })
@@ -192,7 +195,7 @@ impl Dependencies {
         if let Some(key) = key.filter(|_| (1..=MAX_PATHS).contains(&added.len())) {
             let mut all = Vec::new();
             install.files.iter().for_each(|(path, files)| files.append_paths(path, &mut all));
-            let packed = pack(build, all, &format!("install-{}", self.installs.len())).await?;
+            let packed = pack(build, &self.dates, Role::Install, self.installs.len(), all).await?;
             let layer = packed.layer.clone();
             install.entry = Some(Entry {
                 name: name.to_owned(),
@@ -200,6 +203,7 @@ impl Dependencies {
                 paths: difference.added,
                 layer,
                 pruned: None,
+                hidden: BTreeSet::new(),
             });
             install.packed = Some(packed);
         }
@@ -215,7 +219,7 @@ impl Dependencies {
         build.stage.set("packing the dependencies");
         let mut layers = DependencyLayers::default();
         for (number, install) in std::mem::take(&mut self.installs).into_iter().enumerate() {
-            if let Some(entry) = install.add_to(build, number, &mut layers).await? {
+            if let Some(entry) = install.add_to(build, &self.dates, number, &mut layers).await? {
                 self.recorded.retain(|other| other.key != entry.key || other.layer != entry.layer);
                 self.recorded.insert(0, entry);
             }
@@ -235,6 +239,7 @@ impl Install {
     async fn add_to(
         self,
         build: &Build<'_>,
+        dates: &Dates,
         number: usize,
         layers: &mut DependencyLayers,
     ) -> Result<Option<Entry>, BuildError> {
@@ -252,11 +257,10 @@ impl Install {
         if difference.untouched.is_empty() {
             return Ok(entry);
         }
-        let is_complete =
-            difference.removed.is_empty() && difference.changed_bytes <= MAX_HIDDEN_BYTES;
         let selection =
             record::hash(difference.kept.iter().map(|path| path.as_os_str().as_bytes()));
-        let layer = match &entry {
+        let is_complete = entry.as_mut().is_some_and(|entry| use_whole_layer(entry, &difference));
+        let mut layer = match &entry {
             Some(entry) if is_complete => entry.layer.clone(),
             Some(Entry { pruned: Some(pruned), .. })
                 if pruned.selection == selection && is_stored(build, &pruned.layer).await =>
@@ -264,7 +268,7 @@ impl Install {
                 pruned.layer.clone()
             }
             Some(_) | None => {
-                let packed = pack(build, difference.kept, &format!("pruned-{number}")).await?;
+                let packed = pack(build, dates, Role::Pruned, number, difference.kept).await?;
                 let layer = packed.layer.clone();
                 layers.to_store.push(packed);
                 if let Some(entry) = &mut entry {
@@ -275,10 +279,26 @@ impl Install {
         };
         let size = format_iec_size(layer.length);
         layers.lines.push(format!("Including a layer of dependencies ({name}, {size})"));
-        let meta = [(slug::META_DEPENDENCIES.to_owned(), name)].into();
-        layers.slug.push(Layer { meta, ..layer });
+        layer.meta.insert(slug::META_DEPENDENCIES.to_owned(), name);
+        layers.slug.push(layer);
         Ok(entry)
     }
+}
+
+/// Whether the slug can have the install's whole layer. If so, records which of its files the app's layer hides.
+///
+/// A file that an earlier slug replaced must not reappear with the install's older date, so it needs a new layer.
+fn use_whole_layer(entry: &mut Entry, difference: &Difference) -> bool {
+    let hidden = difference.changed.iter().map(|path| path.to_string_lossy().into_owned());
+    let hidden = BTreeSet::from_iter(hidden);
+    let is_usable = difference.removed.is_empty()
+        && difference.changed_bytes <= MAX_HIDDEN_BYTES
+        && entry.pruned.is_none()
+        && entry.hidden.is_subset(&hidden);
+    if is_usable {
+        entry.hidden = hidden;
+    }
+    is_usable
 }
 
 fn explain(build: &Build<'_>, reason: &str) {
@@ -316,16 +336,26 @@ fn compare(app: &Path, files: Vec<(PathBuf, Listing)>) -> io::Result<Difference>
 }
 
 /// Packs these entries of the app, which are sorted with parents first, and the directories above them.
-async fn pack(build: &Build<'_>, paths: Vec<PathBuf>, name: &str) -> Result<Packed, BuildError> {
+async fn pack(
+    build: &Build<'_>,
+    dates: &Dates,
+    role: Role,
+    number: usize,
+    paths: Vec<PathBuf>,
+) -> Result<Packed, BuildError> {
     let layout = build.layout.clone();
-    let file = layout.work.join(format!("{name}.squashfs"));
+    let dates = dates.clone();
+    let file = layout.work.join(format!("{role:?}-{number}.squashfs"));
     blocking(move || {
         let known = HashSet::<&OsStr>::from_iter(paths.iter().map(|path| path.as_os_str()));
         let parents = paths.iter().filter_map(|path| path.parent());
         let missing = parents.filter(|parent| !known.contains(parent.as_os_str()));
         let above = BTreeSet::from_iter(missing.flat_map(Path::ancestors));
         let all = Vec::from_iter(above.into_iter().chain(paths.iter().map(PathBuf::as_path)));
-        pack::layer_of_entries(&pack::Tree::app(&layout.app), &all, layout.user, file)
+        dates
+            .pack(role, &layout.app, file, |tree, to| {
+                pack::archive_entries(tree, &all, layout.user, to)
+            })
             .map_err(BuildError::io("cannot pack the dependencies"))
     })
     .await

@@ -1,6 +1,7 @@
 //! The record of an app's recent dependency layers. It is in the app's build cache, so no other app can use it, and
 //! clearing the cache ends all reuse.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -39,6 +40,9 @@ pub(super) struct Entry {
     pub paths: Vec<PathBuf>,
     pub layer: Layer,
     pub pruned: Option<Pruned>,
+    /// The files of `layer` that a slug's own layer has replaced.
+    #[serde(default)]
+    pub hidden: BTreeSet<String>,
 }
 
 /// The part of an install's layer that the latest slug needed.

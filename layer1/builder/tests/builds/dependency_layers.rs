@@ -18,14 +18,19 @@ const INSTALL: &str = "echo installing
     ln -s a/index deps/link; ln deps/b/index deps/b/same; chmod 755 deps/tool/index";
 
 impl Fixture {
-    /// A configuration for a job with the layers of a slug's installs in its root, as gitreceive mounts them.
+    /// A configuration for a job with the layers of a slug's installs in its root, and with its layers' dates, as
+    /// gitreceive starts it.
     pub(crate) fn config_after(&mut self, slug: &Value) -> Config {
         let mut config = self.config();
+        let date = |layer: &Value| layer["meta"][slug::META_DATE].as_str().map(str::to_owned);
         let installs = slug["meta"][slug::META_DEPENDENCIES].as_str().unwrap_or("[]");
         for layer in serde_json::from_str::<Vec<Value>>(installs).unwrap() {
             self.unpack_layer(&layer, config.directories.app.parent().unwrap());
             config.mounted_layers.push(layer["id"].as_str().unwrap().to_owned());
+            config.layer_dates.extend(date(&layer));
         }
+        let layers = slug["manifest"]["rootfs"][0]["layers"].as_array();
+        config.layer_dates.extend(layers.into_iter().flatten().filter_map(date));
         config
     }
 
@@ -40,7 +45,7 @@ impl Fixture {
         found
     }
 
-    fn unpack_layer(&self, layer: &Value, root: &Path) {
+    pub(crate) fn unpack_layer(&self, layer: &Value, root: &Path) {
         let id = layer["id"].as_str().unwrap();
         let file = self.dir.path().join("layer");
         fs::write(&file, self.fakes.blob(&format!("/slugs/layers/{id}.squashfs")).unwrap())
@@ -74,7 +79,7 @@ fn describe(directory: &Path, prefix: &str, found: &mut BTreeMap<String, String>
 }
 
 /// The key is the file `lock`, and there is none without it. After the build, `/app` is copied to `$TMPDIR/built`.
-async fn fixture() -> Fixture {
+pub(crate) async fn fixture() -> Fixture {
     let fixture = Fixture::new().await;
     let library = include_str!("../../buildpacks/lib/dependency-layers.sh");
     let compile = format!(
@@ -88,7 +93,7 @@ async fn fixture() -> Fixture {
 }
 
 /// Pushes, and checks that the slug's layers add up to the files that the build left.
-async fn push(fixture: &mut Fixture, files: &[(&str, &str)]) -> String {
+pub(crate) async fn push(fixture: &mut Fixture, files: &[(&str, &str)]) -> String {
     let newest = fixture.fakes.artifacts.lock().unwrap().last().cloned();
     let config = fixture.config_after(&newest.unwrap_or_default());
     let built = config.directories.tmp.join("built");
@@ -128,7 +133,7 @@ async fn whatever_a_build_does_to_its_dependencies_is_in_its_slug_and_not_in_the
     let installed = fixture.app_files();
     for build in [
         "echo generated >deps/a/client",
-        "printf 2 >deps/a/index; touch -d @0 deps/a/index",
+        "printf 2 >deps/a/index; touch -r deps/b/index deps/a/index",
         "echo c >deps/b/index",
         "chmod 600 deps/a/index",
         "chmod 700 deps/b",

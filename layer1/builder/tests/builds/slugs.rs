@@ -65,7 +65,8 @@ async fn the_same_source_twice_is_one_layer_and_two_artifacts() {
         &[DETECT_ALL, ("bin/compile", "date +%N >$2/noise"), RELEASE],
     );
     fixture.build(&[("a", "1")]).await.ok();
-    fixture.build(&[("a", "1")]).await.ok();
+    let config = fixture.config_after(&fixture.newest_artifact());
+    fixture.build_with(config, super::fixture::tar(&[("a", "1")])).await.ok();
     assert_eq!(fixture.fakes.layer_puts(), 1);
     let artifacts = fixture.fakes.artifacts.lock().unwrap().clone();
     assert_ne!(artifacts[0]["uri"], artifacts[1]["uri"]);

@@ -18,7 +18,7 @@ use tokio::io::WriteHalf;
 use tokio::time::timeout;
 
 use super::attached::{JobError, Listener, Progress, TERM, send};
-use super::{StageContext, defaults, runtimes, shared};
+use super::{StageContext, dates, defaults, runtimes, shared};
 use crate::pipe;
 use crate::push_context;
 use crate::settings::BUILD_ENV;
@@ -129,6 +129,7 @@ pub(super) async fn run(
     super::host_cache::request(context, &mut request);
     request.env.extend(mounts.variables());
     request.env.extend(defaults.map(defaults::variable));
+    request.env.extend(dates::variable(context).await);
     request.env.extend(cluster_ca(&context.platform).await);
     request.env.extend(super::fetching::variables(context, &source, terminal).await?);
     let app = context.target.id.as_str();

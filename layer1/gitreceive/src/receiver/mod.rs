@@ -10,6 +10,7 @@ mod base_images;
 mod build;
 mod compose;
 mod cron;
+mod dates;
 mod declarations;
 mod defaults;
 mod deploy;

@@ -82,6 +82,25 @@ async fn a_build_job_mounts_the_verified_runtimes_of_the_previous_slug() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_build_job_gets_the_dates_of_the_current_slug() {
+    let (world, work) = World::with_repository().await;
+    let layer = |digit: &str| {
+        let id = digit.repeat(64);
+        world.blobs.put(&format!("/slugs/layers/{id}.squashfs"), Vec::new());
+        json!({"id": id, "hashes": {"sha512_256": id}, "meta": {"slugbuilder.date": format!("1:{digit}")}})
+    };
+    world.controller.state().plan.layers = vec![layer("a")];
+    world.controller.state().plan.dependencies = vec![layer("b")];
+
+    work.push_ok(&world.url(), &["master"]).await;
+    work.commit("two").await;
+    work.push_ok(&world.url(), &["master"]).await;
+
+    assert_eq!(world.controller.snapshot().builds[1].request["env"]["LAYER_DATES"], "1:a,1:b");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_deployment_does_not_wait_for_the_build_cache() {
     let (world, work) = World::with_repository().await;
     for status in [0, 1] {
