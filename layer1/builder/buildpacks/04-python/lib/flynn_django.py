@@ -20,12 +20,22 @@ import django
 from django.conf import settings
 from django.contrib.staticfiles.handlers import StaticFilesHandler
 from django.core.servers.basehttp import get_internal_wsgi_application
-from django.http import Http404
+from django.http import Http404, HttpResponseNotModified
 from django.views import static
 
 
 class Handler(StaticFilesHandler):
     def serve(self, request):
+        # Django would also accept a later date, but after a rollback the visitor's copy is newer than the file.
+        cached = request.META.pop("HTTP_IF_MODIFIED_SINCE", None)
+        response = self.serve_file(request)
+        if cached and cached == response.get("Last-Modified"):
+            response.close()
+            response = HttpResponseNotModified()
+        response["Cache-Control"] = "no-cache"
+        return response
+
+    def serve_file(self, request):
         try:
             return super().serve(request)
         except Http404:
