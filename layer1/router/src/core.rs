@@ -13,6 +13,7 @@ use router_api::{Event, Route};
 use serde::Serialize;
 use tokio::sync::{mpsc, watch};
 
+use self::handovers::Handovers;
 use self::services::Services;
 use self::table_builder::TableBuilder;
 use crate::disk::SavedState;
@@ -23,6 +24,7 @@ use crate::udp::UdpRoutes;
 use crate::worker::{Shared, ticks};
 
 mod follow;
+mod handovers;
 mod hsts;
 mod rate_limiters;
 mod save;
@@ -81,6 +83,7 @@ pub(crate) struct Core {
     wanted: BTreeMap<RouteId, Arc<Route>>,
     /// The routes in the published table.
     served: BTreeMap<RouteId, Arc<Route>>,
+    handovers: Handovers,
     table_builder: TableBuilder,
     services: Services,
     has_unsaved_backends: bool,
@@ -114,6 +117,7 @@ impl Core {
             saved_backends,
             wanted: by_id(saved.routes),
             served: BTreeMap::new(),
+            handovers: Handovers::default(),
             table_builder: TableBuilder::default(),
             services,
             has_unsaved_backends: false,
@@ -131,6 +135,7 @@ impl Core {
             tokio::select! {
                 () = tasks.stopping() => return self.shared.demand.stopping.cancel(),
                 () = drained.notified() => self.services.forget_drained(),
+                () = self.handovers.due() => self.publish(),
                 _ = trim.tick() => {
                     self.services.trim(self.shared.tick(), ticks(self.shared.limits.backend_idle_timeout));
                 }
@@ -153,13 +158,14 @@ impl Core {
         }
     }
 
-    /// Returns whether the routes changed.
+    /// Returns whether the routes to serve may have changed.
     fn take(&mut self, event: CoreEvent) -> bool {
         match event {
             CoreEvent::Routes(update) => self.take_routes(update),
             CoreEvent::Instances(service, instances) => {
+                let is_first = !self.services.is_listed(&service);
                 self.has_unsaved_backends |= self.services.listed(&service, instances);
-                false
+                is_first && self.handovers.is_waiting()
             }
             CoreEvent::RouteSource(state) => {
                 const TASK: &str = "update its routes";
@@ -199,20 +205,26 @@ impl Core {
 
     /// Builds and publishes the table, then updates everything that depends on it.
     fn publish(&mut self) {
+        let is_listed = |service: &str| self.services.is_listed(service);
+        let now = tokio::time::Instant::now();
+        let routes = self.handovers.advance(&self.wanted, &self.served, is_listed, now);
+        let followed = self.wanted.values().chain(routes.values()).chain(self.handovers.former());
+        let followed = Vec::from_iter(followed.cloned());
         // Going to sleep must not break a request that has just arrived, so it needs draining too.
-        let reported = self.wanted.values().filter(|route| route.drain_backends || route.sleeps);
+        let reported = followed.iter().filter(|route| route.drain_backends || route.sleeps);
         let reported: BTreeSet<&str> = reported.map(|route| route.service.as_str()).collect();
-        self.services.route_to(self.wanted.values().map(|route| route.service.as_str()), &reported);
-        let (routes, counters) = (self.wanted.values(), &self.shared.counters);
-        let built = self.table_builder.build(routes, |name| self.services.service(name), counters);
+        self.services.route_to(followed.iter().map(|route| route.service.as_str()), &reported);
+        let counters = &self.shared.counters;
+        let built =
+            self.table_builder.build(routes.values(), |name| self.services.service(name), counters);
         counters.retain(|id| self.wanted.contains_key(id));
         self.shared.tables.publish(&Arc::new(built.table));
         self.services.leave_unrouted();
-        self.publish_services();
+        self.publish_services(&followed);
         self.tcp.listen_on(&built.tcp_ports);
         self.udp.listen_on(&built.udp_ports);
         let unserved = |id: &RouteId| built.unserved.contains(id);
-        let served = self.wanted.iter().filter(|(id, _)| !unserved(id));
+        let served = routes.iter().filter(|(id, _)| !unserved(id));
         let served = served.map(|(id, route)| (id.clone(), route.clone())).collect();
         self.report(&served);
         self.served = served;
@@ -224,16 +236,16 @@ impl Core {
         }
         status_report.routes = self.served.len();
         status_report.problems = built.problems;
-        status_report.applied = Arc::new(self.wanted.values().cloned().collect());
+        status_report.applied = Arc::new(routes.into_values().collect());
         drop(status_report);
         self.count_backends();
     }
 
     /// Lists the services whose demand is reported. It follows the table, so that a service is reported as
     /// sleeping only when its requests are held.
-    fn publish_services(&self) {
+    fn publish_services(&self, followed: &[Arc<Route>]) {
         let mut sleeps = BTreeMap::<&str, bool>::new();
-        for route in self.wanted.values() {
+        for route in followed {
             *sleeps.entry(&route.service).or_default() |= route.sleeps;
         }
         let services = sleeps.into_iter();

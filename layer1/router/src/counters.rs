@@ -189,11 +189,12 @@ impl Counters {
             return Arc::new(RouteCounter::new(0));
         }
         let mut routes = self.routes.lock();
-        let counter = match routes.get(id) {
+        let app = route.parent_ref.rsplit('/').next().unwrap_or_default().to_owned();
+        // A route that moves to another app does not bring its former app's requests.
+        let counter = match routes.get(id).filter(|known| known.app == app) {
             Some(known) => known.counter.clone(),
             None => Arc::new(RouteCounter::new(self.workers)),
         };
-        let app = route.parent_ref.rsplit('/').next().unwrap_or_default().to_owned();
         let entry = Entry { app, service: route.service.clone(), counter: counter.clone() };
         routes.insert(id.clone(), entry);
         counter

@@ -49,6 +49,8 @@ struct RoutedService {
     /// Backends that are up or draining.
     backends: BTreeMap<routes::Backend, Arc<Backend>>,
     listed: Instances,
+    /// Whether its follower has received a list.
+    is_listed: bool,
     /// The task that follows the service while it has routes.
     follower: Option<Tasks>,
     routed: bool,
@@ -102,6 +104,11 @@ impl Services {
         self.services.get(name).map(|entry| entry.service.clone())
     }
 
+    /// Whether the source has listed the service's backends, even if it has none.
+    pub(super) fn is_listed(&self, name: &str) -> bool {
+        self.services.get(name).is_some_and(|entry| entry.is_listed)
+    }
+
     /// Removes services without routes. Must be called after the table without them was published.
     pub(super) fn leave_unrouted(&mut self) {
         let (settings, drained, hub) = (&self.settings, &self.drained, &self.hub);
@@ -110,6 +117,7 @@ impl Services {
                 if let Some(follower) = entry.follower.take() {
                     follower.stop();
                 }
+                entry.is_listed = false;
                 entry.service.outage.forget();
                 entry.list(Instances::default(), settings, drained, hub);
             }
@@ -122,6 +130,7 @@ impl Services {
         let Some(entry) = self.services.get_mut(name).filter(|entry| entry.routed) else {
             return false;
         };
+        entry.is_listed = true;
         if entry.listed == instances {
             return false;
         }
@@ -167,6 +176,7 @@ impl RoutedService {
             backend_set: BackendSet::default(),
             backends: BTreeMap::new(),
             listed: Instances::default(),
+            is_listed: false,
             follower: None,
             routed: true,
             reported: false,
@@ -264,6 +274,9 @@ impl RoutedService {
             // Subscribers must not wait for a service that is not reported any more.
             for backend in self.backend_set.up() {
                 self.tell(hub, backend, Event::BackendDown);
+            }
+            for backend in self.backends.keys() {
+                self.tell(hub, backend, Event::BackendDrained);
             }
             self.reported = false;
         }

@@ -55,6 +55,7 @@ impl TableBuilder {
         let mut problems = Vec::new();
         self.rate_limiters.update(&routes, &mut problems);
         let mut pairs = BTreeMap::new();
+        let wildcards = wildcards_with_certificates(&routes);
         for route in routes {
             let Some(id) = route.id.clone() else { continue };
             if route.shadowed {
@@ -73,7 +74,7 @@ impl TableBuilder {
                 unserved.insert(id);
                 continue;
             }
-            let certificate = self.certificate(route, &mut pairs);
+            let certificate = self.certificate(certificate_source(route, &wildcards), &mut pairs);
             let certificate = certificate.unwrap_or_else(|problem| {
                 problems.push(format!(
                     "route {id} is served with the cluster's certificate: its own is invalid: {problem}"
@@ -119,6 +120,32 @@ impl TableBuilder {
         }
         pairs.get(&texts).cloned().transpose()
     }
+}
+
+/// The wildcard routes that have a certificate, by the name that follows `*.`.
+fn wildcards_with_certificates<'a>(routes: &[&'a Route]) -> BTreeMap<&'a str, &'a Route> {
+    let roots = routes.iter().filter(|route| route.path.len() <= 1 && !route.shadowed);
+    let certified = roots.filter(|route| route.certificate.is_some());
+    certified.filter_map(|route| Some((route.domain.strip_prefix("*.")?, *route))).collect()
+}
+
+/// The route whose certificate `route` is served with. A name that a wildcard route served before it got its own route
+/// keeps that certificate while it has none. Another app's is used only until an automatic certificate is issued, and
+/// never for the platform, whose clients pin the cluster certificate.
+fn certificate_source<'a>(route: &'a Route, wildcards: &BTreeMap<&str, &'a Route>) -> &'a Route {
+    if route.certificate.is_some() || host_api::is_platform_service(&route.service) {
+        return route;
+    }
+    let domain = route.domain.as_str();
+    let parent = domain.split_once('.').unwrap_or_default().1;
+    let is_usable = |wildcard: &&Route| {
+        let chain = wildcard.certificate.as_ref().map_or("", |certificate| &certificate.cert);
+        (route.managed_certificate.is_some() || route.parent_ref == wildcard.parent_ref)
+            && kit_tls::Leaf::from_pem(chain).is_ok_and(|leaf| leaf.covers(domain))
+    };
+    let mut candidates =
+        [domain, parent].into_iter().filter_map(|name| wildcards.get(name).copied());
+    candidates.find(is_usable).unwrap_or(route)
 }
 
 /// A domain's normal form. Domains without one were accepted by earlier versions and are kept as stored.

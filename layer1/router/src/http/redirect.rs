@@ -23,9 +23,7 @@ pub(super) fn respond<B>(
     let find = |host: &str, path: &str| tables.find(worker.index, port, host, path);
     let has_certificate = |route: &Target, host: &str| {
         // The dashboard's cookie requires HTTPS, even if that means the cluster's certificate.
-        route.certificate.is_some()
-            || is_dashboard(route)
-            || find(host, "/").is_some_and(|root| root.certificate.is_some())
+        is_dashboard(route) || find(host, "/").is_some_and(|root| root.certificate.is_some())
     };
     let (host, path) = (request::host(request), request.uri().path());
     let (name, client_port) = split_port(host);
@@ -35,7 +33,7 @@ pub(super) fn respond<B>(
     let Some((domain, new_path)) =
         redirect.and_then(|redirect| Some((&redirect.domain, redirect.path_for(host, path)?)))
     else {
-        if is_https || !upgrades() {
+        if is_https || !upgrades() || (claims_https(request) && !is_dashboard(target)) {
             return None;
         }
         let path = if path.starts_with('/') { path } else { "/" };
@@ -57,6 +55,15 @@ pub(super) fn respond<B>(
     };
     let scheme = if uses_https { "https" } else { "http" };
     Some(reply::moved(&format!("{scheme}://{domain}{new_port}{new_path}{query}")))
+}
+
+/// Whether a proxy, trusted or not, says that the visitor already uses HTTPS. A CDN that connects by HTTP would repeat
+/// the request after each redirect. A client that lies only forgoes its own redirect.
+fn claims_https<B>(request: &Request<B>) -> bool {
+    let protocols =
+        request.headers().get("x-forwarded-proto").and_then(|value| value.to_str().ok());
+    let first = protocols.and_then(|protocols| protocols.split(',').next());
+    first.is_some_and(|protocol| protocol.trim().eq_ignore_ascii_case("https"))
 }
 
 fn wants_https(route: &Target) -> bool {

@@ -12,6 +12,7 @@ mod error_pages;
 mod forwarding;
 mod grpc;
 mod guards;
+mod handovers;
 mod health;
 mod limits;
 mod lost_host;

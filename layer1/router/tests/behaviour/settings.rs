@@ -39,6 +39,8 @@ async fn http_is_redirected_once_the_domain_has_a_certificate() {
     eventually("a redirect", || async { ask(&router, "").await.status == 308 }).await;
     let location = ask(&router, "").await.header("location").unwrap();
     assert_eq!(location, format!("https://h.x:{}/a?b", router.https().port()));
+    let by_cdn = ask(&router, "X-Forwarded-Proto: https\r\n").await;
+    assert_eq!(by_cdn.status, 200, "a CDN that connects by HTTP would loop");
     let mut connection = connect(router.https(), "h.x", &own.0).await.unwrap();
     let answer = connection.ask("GET /a HTTP/1.1\r\nHost: h.x\r\n\r\n").await;
     let hsts = answer.header("strict-transport-security");
