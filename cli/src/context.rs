@@ -81,16 +81,18 @@ impl Context<'_> {
 
     /// Reads a UTF-8 or UTF-16 file, or stdin for `-`.
     pub(crate) fn read_text(&mut self, file: &str) -> Result<String> {
+        decode_file(file, &self.read_bytes(file)?)
+    }
+
+    /// Reads a file, or stdin for `-`.
+    pub(crate) fn read_bytes(&mut self, file: &str) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let read = if file == "-" {
             self.streams.input.read_to_end(&mut bytes).map(|_| bytes)
         } else {
             std::fs::read(self.environment.directory.join(file))
         };
-        let bytes = read.map_err(Error::io(format!("could not read {file}")))?;
-        text::decode(&bytes).map_err(|error| {
-            Error::msg(format!("could not read {file}: {error}")).hint("save the file as UTF-8")
-        })
+        read.map_err(Error::io(format!("could not read {file}")))
     }
 
     /// The config file's content.
@@ -202,5 +204,12 @@ pub(crate) fn write_all(stream: &mut dyn Write, bytes: impl AsRef<[u8]>) -> Resu
             return Error::Status(1);
         }
         Error::Io { what: "could not write the output".to_owned(), source }
+    })
+}
+
+/// The text of a file with this content.
+pub(crate) fn decode_file(file: &str, bytes: &[u8]) -> Result<String> {
+    text::decode(bytes).map_err(|error| {
+        Error::msg(format!("could not read {file}: {error}")).hint("save the file as UTF-8")
     })
 }

@@ -31,6 +31,7 @@ mod limits;
 mod logs;
 mod lossless;
 mod operation;
+mod pem_file;
 mod program;
 mod progress;
 mod prompt;

@@ -1,4 +1,4 @@
-//! `flynn route`: lists, adds, updates, checks and removes an app's routes.
+//! `flynn route`: lists, adds, updates, checks, moves and removes an app's routes.
 
 mod change;
 mod check;
@@ -6,6 +6,7 @@ pub(crate) mod domain;
 pub(crate) mod key_pair;
 mod lookup;
 pub(crate) mod managed;
+mod moving;
 mod remove;
 mod rewrite;
 mod service;
@@ -31,7 +32,9 @@ pub(crate) type Args = Listing<Action>;
     flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]\n\
     flynn route add udp [-s <service>] [-p <port>] [--leader]\n\
     flynn route update <route> [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--no-sticky] [--leader] \
-[--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] [<setting>...]\n\
+[--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] \
+[--remove-certificate] [<setting>...]\n\
+    flynn route move [-s <service>] <domain> <app>\n\
     flynn route check [--json] [<route>]\n\
     flynn route remove <route>\n\
 <route> is <domain>[/<path>], its URL or an ID\n\
@@ -45,6 +48,8 @@ pub(crate) enum Action {
     Add(Box<change::Add>),
     /// Update a route
     Update(Box<change::Update>),
+    /// Move a domain to another app, with its certificate, settings and paths
+    Move(moving::Args),
     /// Check the DNS records and certificates of the app's domains
     Check {
         /// DOMAIN or an ID; defaults to all HTTP routes
@@ -64,6 +69,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         None => list(args.json, context).await,
         Some(Action::Add(add)) => change::add(*add, context).await,
         Some(Action::Update(update)) => change::update(*update, context).await,
+        Some(Action::Move(args)) => moving::run(args, context).await,
         Some(Action::Check { route, json }) => check::run(route.as_deref(), json, context).await,
         Some(Action::Remove { route }) => remove::run(&route, context).await,
     }

@@ -24,10 +24,11 @@ const TABLES: [(&str, &str); 8] = [
 ];
 
 /// Columns that are not settings, with the reason.
-const NOT_SETTINGS: [(&str, &str); 5] = [
+const NOT_SETTINGS: [(&str, &str); 6] = [
     ("apps.deleted_at routes.deleted_at formations.deleted_at", "deleted rows are not copied"),
     ("routes.parent_ref", "it is the app's ID"),
     ("routes.shadowed drains.sink", "only rows of earlier versions and of the cluster have them"),
+    ("routes.replaces_upload", "it describes a certificate request in progress"),
     ("formations.served", "it orders the app's own deployments"),
     ("scaling_policies.sleeping scaling_policies.held_services", "they describe running jobs"),
 ];

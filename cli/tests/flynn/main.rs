@@ -12,6 +12,7 @@ mod audit;
 mod backups;
 mod build_cache;
 mod cancel;
+mod certificate_files;
 mod certificates;
 mod changes;
 mod clones;

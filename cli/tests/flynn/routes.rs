@@ -1,5 +1,6 @@
 //! `flynn route` by domain, its redirects and prefixes, and `flynn maintenance`.
 
+use fixture::On;
 use serde_json::{Value, json};
 
 use crate::demo::{Demo, release, text};
@@ -319,4 +320,24 @@ async fn a_user_that_is_added_again_has_a_new_password() {
         assert_eq!(Vec::from_iter(passwords.iter().filter(is_valid)), [passwords.last().unwrap()]);
         demo.succeeds("-a demo route update a.test --remove-user ann").await;
     }
+}
+
+#[tokio::test]
+async fn the_hint_for_a_taken_domain_moves_it_and_names_no_hidden_app() {
+    let mut demo = start().await;
+    let release = json!({"processes": {"web": {"args": ["web"], "service": "next-web"}}});
+    demo.app_with("next", release, json!({"web": 1})).await;
+    demo.add_route("demo", "shop.test", json!({})).await;
+    let refused = demo.flynn("-a next route add SHOP.test").await;
+    let (_, command) = refused.err.trim().split_once("can move it: flynn ").unwrap();
+    assert_eq!(command, "-a demo route move shop.test next");
+    demo.check(command, 0, &["1| Moved shop.test to next."]).await;
+    assert_eq!(routes(&demo, "next").await[0]["domain"], "shop.test");
+
+    demo.log_in("admin", On::App("demo")).await;
+    let refused = demo.flynn("-a demo route add shop.test").await;
+    assert!(
+        refused.err.contains("-a OTHER-APP route move") && !refused.err.contains("next"),
+        "{refused:?}"
+    );
 }

@@ -10,6 +10,7 @@ use crate::connection::{Controller, connect, is_missing};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::git::setup::configure_git;
+use crate::pem_file;
 use crate::rc::Cluster;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -88,12 +89,12 @@ fn refused(error: ClientError) -> Error {
 
 fn read_certificate(args: &Args, context: &mut Context<'_>) -> Result<Option<ClusterCertificate>> {
     let (Some(cert), Some(key)) = (&args.tls_cert, &args.tls_key) else { return Ok(None) };
-    let ca_cert = args.ca_cert.as_ref().map(|file| context.read_text(file)).transpose()?;
+    let ca_cert = args.ca_cert.as_ref().map(|file| pem_file::read(file, context)).transpose()?;
     Ok(Some(ClusterCertificate {
         ca_cert: ca_cert.unwrap_or_default(),
-        cert: context.read_text(cert)?,
+        cert: pem_file::read(cert, context)?,
         pin: String::new(),
-        key: PrivateKeyPem::new(&context.read_text(key)?),
+        key: PrivateKeyPem::new(&pem_file::read(key, context)?),
     }))
 }
 

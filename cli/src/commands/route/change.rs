@@ -2,7 +2,7 @@
 
 use controller_api::{HttpSettings, Route, RouteKind};
 
-use super::{domain, key_pair, lookup, managed, rewrite, service, settings, validity};
+use super::{domain, key_pair, lookup, managed, moving, rewrite, service, settings, validity};
 use crate::app;
 use crate::connection::{Controller, optional_in_app};
 use crate::context::Context;
@@ -101,6 +101,9 @@ pub(crate) struct Update {
     service: Option<String>,
     #[command(flatten)]
     pair: key_pair::Files,
+    /// Remove the uploaded certificate now, even if HTTPS then fails
+    #[arg(long)]
+    remove_certificate: bool,
     /// Enable cookie-based sticky sessions
     #[arg(long, alias = "st", conflicts_with = "no_sticky")]
     sticky: bool,
@@ -180,15 +183,18 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     warn(&route, context)?;
     let saved = match controller.create_route(&app, &route).await {
         Ok(saved) => saved,
-        Err(error) => {
+        Err(error) if error.is_conflict() && route.kind == RouteKind::Http => {
             let site = lookup::site(&route);
-            let is_own = error.is_conflict()
-                && route.kind == RouteKind::Http
-                && lookup::find(&controller, &app, &site, context).await.is_ok();
-            let hint =
-                format!("the app has this route already; to change it: flynn route update {site}");
-            return Err(if is_own { Error::from(error).hint(hint) } else { error.into() });
+            let hint = if lookup::find(&controller, &app, &site, context).await.is_ok() {
+                format!("the app has this route already; to change it: flynn route update {site}")
+            } else if site == route.domain {
+                moving::hint(&controller, &app, &site).await
+            } else {
+                return Err(error.into());
+            };
+            return Err(Error::from(error).hint(hint));
         }
+        Err(error) => return Err(error.into()),
     };
     let id = saved.full_id().unwrap_or_default();
     match saved.kind {
@@ -208,7 +214,7 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     managed::wait(&controller, &app, &saved, context).await
 }
 
-/// Warns about options without effect, and about problems with the certificate, which is installed regardless.
+/// Warns about options without effect, and about problems with the certificate.
 fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
     let is_set = |option: &Option<String>| option.as_ref().is_some_and(|text| !text.is_empty());
     let is_restricted = route.settings.as_ref().is_some_and(HttpSettings::restricts_access);
@@ -250,6 +256,9 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     if route.kind == RouteKind::Http {
         let settings = update.settings.apply(route.settings.as_ref(), context)?;
         route.settings = settings.or(route.settings.take());
+        if update.remove_certificate {
+            route.settings.get_or_insert_default().remove_certificate = true;
+        }
     }
     update.rewrite.apply(route);
     route.certificate = update.pair.read(context)?;
@@ -258,6 +267,11 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
         context.stderr("warning: nothing changes; `flynn help route` lists the options")?;
     }
     let saved = controller.update_route_from(&app, kind, &id, &stored).await?;
+    // An older controller ignores the flag.
+    let has_upload = saved.certificate.is_some() && saved.managed_certificate.is_none();
+    if update.remove_certificate && has_upload && stored.value.certificate.is_none() {
+        return Err(Error::unsupported("--remove-certificate"));
+    }
     match saved.kind {
         RouteKind::Http => context.stdout(format!("updated {}", update.route))?,
         RouteKind::Tcp | RouteKind::Udp => {

@@ -4,6 +4,7 @@ use controller_api::Certificate;
 
 use crate::context::Context;
 use crate::error::Error;
+use crate::pem_file;
 
 /// `-c` and `-k`: both or none.
 #[derive(Debug, clap::Args)]
@@ -21,21 +22,25 @@ impl Files {
         let (certificate, key) = match (self.tls_cert.as_deref(), self.tls_key.as_deref()) {
             (None, None) => return Ok(None),
             (Some(certificate), Some(key)) => (certificate, key),
-            (Some(_), None) | (None, Some(_)) => {
+            (Some(file), None) | (None, Some(file)) => {
+                // A PFX file contains both, so its user has no second file.
+                if file != "-"
+                    && let Ok(bytes) = context.read_bytes(file)
+                {
+                    pem_file::refuse_other_format(file, &bytes)?;
+                }
                 return Err(Error::verbatim(
                     "Both the TLS certificate AND private key need to be specified",
                 ));
             }
         };
-        let mut stdin = String::new();
-        if certificate == "-" || key == "-" {
-            let read = std::io::Read::read_to_string(&mut context.streams.input, &mut stdin);
-            read.map_err(Error::io("could not read the certificate and key"))?;
-        }
+        let uses_stdin = certificate == "-" || key == "-";
+        let stdin = if uses_stdin { pem_file::read("-", context)? } else { String::new() };
         let mut read = |file: &str, label: &str| {
-            if file == "-" { Ok(sections(&stdin, label)) } else { context.read_text(file) }
+            if file == "-" { Ok(sections(&stdin, label)) } else { pem_file::read(file, context) }
         };
-        let (certificate, key) = (read(certificate, "CERTIFICATE")?, read(key, "PRIVATE KEY")?);
+        let certificate = read(certificate, "CERTIFICATE")?;
+        let key = read(key, "PRIVATE KEY")?;
         Ok(Some(Certificate::new(&certificate, &key)))
     }
 }

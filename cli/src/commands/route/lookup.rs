@@ -67,6 +67,6 @@ pub(super) fn site(route: &Route) -> String {
 }
 
 /// A domain's normal form, or the text itself if it has none.
-fn normal(domain: &str) -> String {
+pub(super) fn normal(domain: &str) -> String {
     DomainName::parse(domain).map_or_else(|_| domain.to_owned(), String::from)
 }

@@ -54,8 +54,11 @@ pub fn result(route: &Route) -> Option<String> {
 pub fn problem(route: &Route) -> Option<String> {
     let managed = route.managed_certificate.as_ref()?;
     let problem = managed.problem.as_ref()?;
-    let what =
-        if managed.issued { "could not renew its certificate" } else { "has no certificate" };
+    let what = match (managed.issued, &route.certificate) {
+        (true, _) => "could not renew its certificate",
+        (false, Some(_)) => "keeps its uploaded certificate, because no automatic one was issued",
+        (false, None) => "has no certificate",
+    };
     let next = managed.next_order.format("%Y-%m-%d %H:%M UTC");
     Some(format!("{} {what}: {problem}. Next attempt: {next}", route.domain))
 }
@@ -63,6 +66,9 @@ pub fn problem(route: &Route) -> Option<String> {
 /// The value of the CERTIFICATE column.
 pub fn shown(route: &Route, now: DateTime<Utc>) -> String {
     match &route.managed_certificate {
+        Some(managed) if !managed.issued && route.certificate.is_some() => {
+            format!("{}, replacement ordered", validity::shown(route.certificate.as_ref(), now))
+        }
         Some(managed) if !managed.issued && managed.problem.is_some() => "not issued".to_owned(),
         Some(managed) if !managed.issued => "ordered".to_owned(),
         Some(_) | None => validity::shown(route.certificate.as_ref(), now),

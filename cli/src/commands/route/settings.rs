@@ -9,7 +9,7 @@ use crate::error::Error;
 /// Redirects, limits and access.
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct Flags {
-    /// Request a certificate automatically, replacing an uploaded one
+    /// Request a certificate automatically; an uploaded one is served until it is issued
     #[arg(long, conflicts_with = "no_auto_certificate")]
     pub(super) auto_certificate: bool,
     /// Do not request a certificate automatically
@@ -37,7 +37,8 @@ pub(super) struct Flags {
     #[arg(long, value_name = "name")]
     add_user: Option<String>,
     /// Remove a basic auth user
-    #[arg(long, value_name = "name")]
+    // The aliases keep abbreviations that `--remove-certificate` has made ambiguous.
+    #[arg(long, value_name = "name", aliases = ["rem", "remo", "remov", "remove"])]
     remove_user: Option<String>,
 }
 

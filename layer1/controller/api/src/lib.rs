@@ -81,6 +81,7 @@ mod restart_policy;
 mod restore;
 mod rollback;
 mod route_check;
+mod route_move;
 mod run_settings;
 mod scaling;
 mod scaling_text;
@@ -269,6 +270,7 @@ pub use restore::{
 };
 pub use rollback::{CodeChange, Rollback, RollbackPreview, VariableChange, VariableEffect};
 pub use route_check::{DnsRecord, DnsState, RouteCheck};
+pub use route_move::RouteMove;
 pub use run_settings::{
     CommandCheck, META_RUN_SETTINGS, RunSetting, RunSettings, RunSettingsChange,
 };
@@ -335,7 +337,8 @@ pub use logaggregator_api::{
 };
 pub use router_api::{
     AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, MAX_FORMER_DOMAINS,
-    ManagedCertificate, Network, PrivateKeyPem, RateLimit, Route, RouteKind, normal_path,
+    ManagedCertificate, Network, PrivateKeyPem, RateLimit, Route, RouteKind, UnsupportedFormat,
+    normal_path,
 };
 
 /// Private items that the tests in `tests/api/unit` use. This is not a stable API.

@@ -115,7 +115,8 @@ pub(crate) async fn certificates(db: &impl Db) -> Result<Vec<Certificate>> {
            cert, routes.certificate_id IS NULL AS is_automatic, problem, NULL::jsonb AS env \
          FROM routes JOIN apps ON parent_ref = 'controller/apps/' || apps.id::text \
          LEFT JOIN managed_certificates AS managed ON managed.domain = routes.domain \
-           AND routes.certificate_id IS NULL AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
+           AND (routes.certificate_id IS NULL OR replaces_upload) \
+           AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
          JOIN certificates ON certificates.id = coalesce(routes.certificate_id, managed.certificate_id) \
          WHERE routes.deleted_at IS NULL AND path = '/' AND NOT shadowed \
          UNION ALL SELECT NULL, NULL, NULL, '', NULL, false, NULL, env \

@@ -169,7 +169,8 @@ pub(crate) async fn other_problems(
            FROM managed_certificates AS managed JOIN routes USING (domain) \
              JOIN selected ON parent_ref = 'controller/apps/' || selected.app_id::text \
            WHERE problem IS NOT NULL AND routes.deleted_at IS NULL AND path = '/' AND NOT shadowed \
-             AND routes.certificate_id IS NULL AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false'"
+             AND (routes.certificate_id IS NULL OR replaces_upload) \
+             AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false'"
     );
     uncached::all(db, &query, &[&apps], problem).await
 }

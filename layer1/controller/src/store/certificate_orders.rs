@@ -18,7 +18,7 @@ use crate::error::Result;
 
 /// The routes that get automatic certificates.
 pub(super) const ORDERED_FOR: &str = "routes.deleted_at IS NULL AND routes.type = 'http' AND routes.path = '/' \
-     AND NOT routes.shadowed AND routes.certificate_id IS NULL \
+     AND NOT routes.shadowed AND (routes.certificate_id IS NULL OR routes.replaces_upload) \
      AND routes.settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
      AND NOT EXISTS (SELECT 1 FROM apps WHERE routes.parent_ref = 'controller/apps/' || apps.id::text \
        AND apps.meta ->> $1 = 'true' AND apps.meta ->> 'flynn-system-confined' IS DISTINCT FROM 'true')";
@@ -69,6 +69,22 @@ pub(crate) async fn request(
         wildcards::share(change, Some(domain)).await?;
     }
     Ok(is_requested)
+}
+
+/// Whether the domain has an automatic certificate that is not due for renewal. An older one may have expired while no
+/// route used it.
+pub(crate) async fn is_current(db: &impl Db, domain: &str) -> Result<bool> {
+    let query = "SELECT 1 FROM managed_certificates \
+         WHERE domain = $1 AND certificate_id IS NOT NULL AND cause IS NULL AND due_at > clock_timestamp()";
+    exists(db, query, &[&domain]).await
+}
+
+/// Replaces a domain's own automatic certificate early. It is served until then.
+pub(crate) async fn renew(change: &Change<'_>, domain: &str) -> Result<()> {
+    let query = "UPDATE managed_certificates SET due_at = now() WHERE domain = $1 AND cause IS NULL \
+         AND NOT EXISTS (SELECT 1 FROM managed_certificates AS wildcard \
+           WHERE wildcard.is_shared AND wildcard.certificate_id = managed_certificates.certificate_id)";
+    execute(change.tx(), query, &[&domain]).await
 }
 
 /// Discards the certificate of a domain that an app is about to get, if the domain last belonged to another team.
@@ -242,6 +258,9 @@ impl Claim {
     ) -> Result<()> {
         routes::lock(&change).await?;
         self.lock(&change).await?;
+        let query =
+            "SELECT 1 FROM managed_certificates WHERE domain = $1 AND certificate_id IS NULL";
+        let is_first = exists(change.tx(), query, &[&self.domain]).await?;
         let certificate =
             certificates::store_ordered(&change, &issued.chain_pem, &issued.key_pem).await?;
         let query = "UPDATE managed_certificates SET certificate_id = $2::text::uuid, \
@@ -254,7 +273,7 @@ impl Claim {
         if self.is_shared {
             wildcards::share_all(&mut change).await?;
         }
-        routes::announce_domain(&mut change, &self.domain).await?;
+        routes::serve_issued(&mut change, &self.domain, is_first).await?;
         Ok(change.commit().await?)
     }
 

@@ -195,6 +195,21 @@ pub(crate) async fn count_running(db: &impl Db, app: &App, kind: &str) -> Result
     Ok(u32::try_from(count).unwrap_or(u32::MAX))
 }
 
+/// Whether a healthy job of the process type is up, or a request to `service` would start one.
+pub(crate) async fn can_serve(
+    db: &impl Db,
+    app: &AppId,
+    kind: &str,
+    service: &str,
+) -> Result<bool> {
+    let query = "SELECT EXISTS (SELECT 1 FROM jobs WHERE app_id = $1::text::uuid AND type = $2 AND state = 'up' \
+           AND NOT starts_with(coalesce(host_error, ''), $4)) \
+         OR EXISTS (SELECT 1 FROM scaling_policies WHERE app_id = $1::text::uuid AND type = $2 AND sleeping \
+           AND $3 = ANY(held_services))";
+    let values = params! { app.as_str(), kind, service, controller_api::UNHEALTHY_PREFIX };
+    super::scalar(db, query, values).await
+}
+
 /// Jobs of a release in these states, by type and state.
 pub(crate) async fn count_in_states(
     db: &impl Db,

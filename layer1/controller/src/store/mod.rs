@@ -200,6 +200,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V73__deployment_startup", include_str!("../../migrations/V73__deployment_startup.sql")),
     ("V74__incremental_backups", include_str!("../../migrations/V74__incremental_backups.sql")),
     ("V75__domain_arrivals", include_str!("../../migrations/V75__domain_arrivals.sql")),
+    ("V76__replaced_uploads", include_str!("../../migrations/V76__replaced_uploads.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

@@ -23,14 +23,15 @@ const SELECT: &str = "SELECT routes.id::text AS id, type, parent_ref, service, p
      type = 'http' AND parent_ref IN ( \
        SELECT 'controller/apps/' || apps.id::text FROM apps WHERE apps.router_log) AS router_log, \
      type = 'http' AND service IN (SELECT unnest(held_services) FROM scaling_policies) AS sleeps, \
-     managed_domain, managed_certificate, problem, due_at, challenge, \
+     managed_domain, problem, due_at, challenge, \
+     routes.certificate_id IS NULL AND managed_certificate IS NOT NULL AS is_issued, \
      routes.created_at, routes.updated_at, \
      certificates.id::text AS certificate_id, cert, key, certificates.created_at AS cert_created_at, \
      certificates.updated_at AS cert_updated_at \
      FROM routes LEFT JOIN ( \
        SELECT managed.domain AS managed_domain, managed.certificate_id AS managed_certificate, \
          problem, due_at, challenge FROM managed_certificates AS managed) AS managed \
-       ON managed_domain = domain AND path = '/' AND NOT shadowed AND certificate_id IS NULL \
+       ON managed_domain = domain AND path = '/' AND NOT shadowed AND (certificate_id IS NULL OR replaces_upload) \
        AND settings ->> 'auto_certificate' IS DISTINCT FROM 'false' \
      LEFT JOIN maintenance ON type = 'http' AND maintenance.since IS NOT NULL \
        AND parent_ref = 'controller/apps/' || maintenance.app_id::text \
@@ -80,6 +81,14 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Route>> {
         "{SELECT} WHERE deleted_at IS NULL AND parent_ref = $1 ORDER BY routes.created_at DESC"
     );
     all(db, &query, &[&parent(app)], from_row).await
+}
+
+/// The routes that are served for a domain and its paths, of any app.
+pub(crate) async fn of_domain(db: &impl Db, domain: &str) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND type = 'http' AND NOT shadowed AND domain = $1"
+    );
+    all(db, &query, &[&domain], from_row).await
 }
 
 /// The domains of the HTTP routes that forward to each of these services, the oldest first. Wildcards are omitted, so a
@@ -132,13 +141,20 @@ pub(crate) async fn has_paths(change: &Change<'_>, route: &Route) -> Result<bool
     scalar(change.tx(), query, &[&route.domain, &route.shadowed]).await
 }
 
-pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> Result<Route> {
+/// With `replaces_upload`, the route's certificate is served only until an automatic one is issued.
+pub(crate) async fn update(
+    change: &Change<'_>,
+    id: &RouteId,
+    route: Route,
+    replaces_upload: bool,
+) -> Result<Route> {
     let certificate = certificate_id(&route);
     let port = i32::try_from(route.port).unwrap_or_default();
     let query = "UPDATE routes SET parent_ref = $2, service = $3, port = $4, leader = $5, sticky = $6, path = $7, \
            disable_keep_alives = $8, certificate_id = $9::text::uuid, upgrades = $10, log_requests = $11, \
            domain = $12, settings = $13, redirect_to = $14, strip_prefix = $15, restricted = $16, \
-           rate_limit = $17, compress = $18, updated_at = clock_timestamp() WHERE id = $1::text::uuid";
+           rate_limit = $17, compress = $18, replaces_upload = $19, updated_at = clock_timestamp() \
+         WHERE id = $1::text::uuid";
     let (strip_prefix, compress) = (route.strips_prefix(), route.compresses());
     // With a domain and the path `/`, a TCP route would be joined with that domain's certificate.
     let is_http = route.kind == RouteKind::Http;
@@ -151,9 +167,62 @@ pub(crate) async fn update(change: &Change<'_>, id: &RouteId, route: Route) -> R
         id.as_str(), route.parent_ref, route.service, port, route.leader, route.sticky, path,
         route.disable_keep_alives, certificate, upgrades, log_requests, domain, settings,
         route.redirect_to, strip_prefix, route.restricted, route.rate_limit, compress,
+        replaces_upload,
     };
     execute(change.tx(), query, values).await?;
     find(change.tx(), id).await
+}
+
+/// Gives an HTTP route to another app, and announces it. It keeps its ID, so that routers replace it in one step. It
+/// drains like the other routes of its new service.
+pub(crate) async fn transfer(change: &mut Change<'_>, route: &Route, app: &AppId) -> Result<()> {
+    let query = "UPDATE routes SET parent_ref = $2, service = $3, restricted = $4, \
+           drain_backends = coalesce((SELECT other.drain_backends FROM routes AS other \
+             WHERE other.deleted_at IS NULL AND other.type = 'http' AND other.service = $3 LIMIT 1), drain_backends) \
+         WHERE id = $1::text::uuid";
+    let id = route.id.as_ref().ok_or(Error::NotFound)?;
+    let values = params! { id.as_str(), parent(app), route.service, route.restricted };
+    execute(change.tx(), query, values).await?;
+    announce_route(change, id).await
+}
+
+/// Redirects HTTP to HTTPS for a domain that has got a certificate, except on routes whose users have chosen. The
+/// platform's clients do not follow redirects. The caller announces the route of the whole domain.
+pub(crate) async fn redirect_to_https(change: &mut Change<'_>, domain: &str) -> Result<()> {
+    let routes = of_domain(change.tx(), domain).await?;
+    let choice = |route: &Route| route.settings.as_ref()?.https_redirect;
+    let is_exempt =
+        |root: &Route| choice(root) == Some(false) || host_api::is_platform_service(&root.service);
+    if routes.iter().any(|route| route.path == "/" && is_exempt(route)) {
+        return Ok(());
+    }
+
+    for mut route in routes {
+        if choice(&route).is_some() {
+            continue;
+        }
+        route.settings.get_or_insert_default().https_redirect = Some(true);
+        set_restrictions(change, &route).await?;
+        if let Some(id) = route.id.as_ref().filter(|_| route.path != "/") {
+            announce_route(change, id).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Serves and announces a domain's new automatic certificate, which `is_first` unless it renews one.
+pub(super) async fn serve_issued(
+    change: &mut Change<'_>,
+    domain: &str,
+    is_first: bool,
+) -> Result<()> {
+    let query = "UPDATE routes SET certificate_id = NULL, replaces_upload = false \
+         WHERE deleted_at IS NULL AND domain = $1 AND replaces_upload";
+    let has_replaced = change.tx().execute(query, &[&domain]).await? > 0;
+    if is_first || has_replaced {
+        redirect_to_https(change, domain).await?;
+    }
+    announce_domain(change, domain).await
 }
 
 /// Stores only the route's settings and rate limit. The caller announces the change.
@@ -288,12 +357,17 @@ async fn free_port(change: &Change<'_>, kind: &str) -> Result<i64> {
     Ok(i64::from(row.try_get::<_, i32>(0)?))
 }
 
-pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
+/// `replaces_upload` is as for [`update`].
+pub(crate) async fn insert(
+    change: &Change<'_>,
+    route: Route,
+    replaces_upload: bool,
+) -> Result<Route> {
     let query = "INSERT INTO routes (type, parent_ref, service, port, leader, domain, path, sticky, \
            drain_backends, disable_keep_alives, certificate_id, upgrades, log_requests, settings, \
-           redirect_to, strip_prefix, restricted, rate_limit, compress) \
+           redirect_to, strip_prefix, restricted, rate_limit, compress, replaces_upload) \
          VALUES ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11::text::uuid, $12, $13, $14, $15, $16, $17, $18, \
-           $19) \
+           $19, $20) \
          RETURNING id::text AS id, created_at, updated_at";
     let is_http = route.kind == RouteKind::Http;
     let (domain, path) =
@@ -307,7 +381,7 @@ pub(crate) async fn insert(change: &Change<'_>, route: Route) -> Result<Route> {
         kind, route.parent_ref, route.service, port, route.leader, domain, path, route.sticky,
         route.drain_backends, route.disable_keep_alives, certificate, upgrades, log_requests,
         settings, route.redirect_to, route.strips_prefix(), route.restricted, route.rate_limit,
-        route.compresses(),
+        route.compresses(), replaces_upload,
     };
     let row = single_row(change.tx(), query, values).await?;
     Ok(Route {
@@ -377,7 +451,7 @@ fn managed_from_row(row: &Row) -> Result<Option<ManagedCertificate>> {
         return Ok(None);
     }
     Ok(Some(ManagedCertificate {
-        issued: row.try_get::<_, Option<&str>>("certificate_id")?.is_some(),
+        issued: row.try_get("is_issued")?,
         problem: row.try_get("problem")?,
         next_order: row.try_get("due_at")?,
         challenge: rows::maybe_json(row, "challenge")?,
@@ -419,6 +493,14 @@ pub(super) async fn announce_services(change: &mut Change<'_>, services: &[Strin
         announce_update(change, &id).await?;
     }
     Ok(())
+}
+
+/// Like [`announce_app`], for one route.
+async fn announce_route(change: &mut Change<'_>, id: &RouteId) -> Result<()> {
+    let query = "UPDATE routes SET updated_at = greatest(clock_timestamp(), updated_at + interval '1 microsecond') \
+         WHERE id = $1::text::uuid";
+    execute(change.tx(), query, &[&id.as_str()]).await?;
+    announce_update(change, id).await
 }
 
 async fn announce_update(change: &mut Change<'_>, id: &RouteId) -> Result<()> {

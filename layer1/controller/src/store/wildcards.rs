@@ -69,15 +69,19 @@ pub(crate) async fn wake_workers(change: &Change<'_>) -> Result<()> {
 
 /// Gives the wildcards' certificates to the routes that they cover, and announces those that changed.
 pub(super) async fn share_all(change: &mut Change<'_>) -> Result<()> {
-    for domain in share(change, None).await? {
-        routes::announce_domain(change, &domain).await?;
+    for (domain, is_first) in share(change, None).await? {
+        routes::serve_issued(change, &domain, is_first).await?;
     }
     Ok(())
 }
 
 /// Gives a wildcard's certificate to one name, or else to all whose routes get automatic certificates. Returns the
-/// names that changed. A request for such a name that is in progress loses its claim.
-pub(super) async fn share(change: &Change<'_>, domain: Option<&str>) -> Result<Vec<String>> {
+/// names that changed, and whether they had no certificate. A request for such a name that is in progress loses its
+/// claim.
+pub(super) async fn share(
+    change: &Change<'_>,
+    domain: Option<&str>,
+) -> Result<Vec<(String, bool)>> {
     let query = format!(
         "UPDATE managed_certificates AS covered SET certificate_id = wildcard.certificate_id, \
            due_at = wildcard.shared_until, cause = NULL, failures = 0, \
@@ -89,10 +93,14 @@ pub(super) async fn share(change: &Change<'_>, domain: Option<&str>) -> Result<V
              IS DISTINCT FROM (wildcard.certificate_id, wildcard.shared_until, wildcard.problem IS NULL) \
            AND (covered.domain = $2 OR ($2::text IS NULL \
              AND EXISTS (SELECT 1 FROM routes WHERE routes.domain = covered.domain AND {ORDERED_FOR}))) \
-         RETURNING covered.domain"
+         RETURNING covered.domain, (SELECT former.certificate_id IS NULL FROM managed_certificates AS former \
+           WHERE former.domain = covered.domain) AS is_first"
     );
     let values = params! { META_SYSTEM_APP, domain, NOT_RENEWED };
-    all(change.tx(), &query, values, |row| rows::text(row, "domain")).await
+    all(change.tx(), &query, values, |row| {
+        Ok((rows::text(row, "domain")?, row.try_get("is_first")?))
+    })
+    .await
 }
 
 /// Whether the first request for the domain's wildcard is in progress. It is not awaited for longer than it can take.

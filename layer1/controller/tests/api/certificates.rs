@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 
 use crate::examples::demo;
 use crate::platform;
+use crate::route_uploads::pair;
 use crate::support::{DEADLINE, Server};
 
 const DOMAIN: &str = "shop.test";
@@ -356,6 +357,79 @@ async fn certificates_are_ordered_only_where_they_are_wanted() {
     }
     setting.until(&routes[1], "issued", is_issued).await;
     assert_eq!(setting.server.get(&routes[0]).await.json()["managed_certificate"], Value::Null);
+    setting.stop().await;
+}
+
+fn with_settings(settings: Value) -> String {
+    let mut route = json!({ "service": "demo-web", "domain": DOMAIN });
+    route["settings"] = settings;
+    route.to_string()
+}
+
+#[tokio::test]
+async fn an_upload_is_served_until_its_replacement_is_issued() {
+    let setting = Setting::start().await;
+    let server = &setting.server;
+    let closed: SocketAddr = "127.0.0.1:1".parse().unwrap();
+    setting.authority.check_at(closed, closed);
+    let own = pair(DOMAIN, 0);
+    let path = setting.route(json!({ "certificate": own })).await;
+    // The domain had an automatic certificate before, which has expired since.
+    let old = setting.route(json!({ "domain": "old.test", "certificate": pair(DOMAIN, 3) })).await;
+    let old = server.get(&old).await.json()["certificate"]["id"].as_str().unwrap().to_owned();
+    server.sql(&format!("INSERT INTO managed_certificates VALUES ('{DOMAIN}', '{old}')")).await;
+
+    let request = with_settings(json!({ "auto_certificate": true }));
+    assert_eq!(server.put(&path, &request).await.ok()["certificate"]["cert"], own["cert"]);
+    let has_failed = |route: &Value| route["managed_certificate"]["problem"].is_string();
+    let failed = setting.until(&path, "failed", has_failed).await;
+    assert_eq!(failed["certificate"]["cert"], own["cert"]);
+    let sent_back = server.put(&path, &failed.to_string()).await.ok();
+    assert_eq!(sent_back["certificate"]["cert"], own["cert"]);
+    assert_eq!(sent_back["managed_certificate"]["issued"], false, "the request continues");
+
+    setting.authority.check_at(setting.router.addrs[0], setting.router.addrs[1]);
+    server.put(&path, &request).await.ok();
+    let issued = setting.until(&path, "issued", is_issued).await;
+    assert_ne!(issued["certificate"]["cert"], own["cert"]);
+    assert_eq!(issued["settings"], json!({ "https_redirect": true }));
+
+    // Clients send the state of the automatic certificate along with an upload.
+    let mut upload = issued.clone();
+    upload["certificate"] = own.clone();
+    let uploaded = server.put(&path, &upload.to_string()).await.ok();
+    assert_eq!(uploaded["certificate"]["cert"], own["cert"]);
+    assert_eq!(uploaded["managed_certificate"], Value::Null);
+    assert_eq!(server.put(&path, &request).await.ok()["certificate"], issued["certificate"]);
+    setting.stop().await;
+}
+
+#[tokio::test]
+async fn an_automatic_certificate_is_dropped_only_on_purpose() {
+    let setting = Setting::start().await;
+    let path = setting.route(json!({})).await;
+    setting.until(&path, "issued", is_issued).await;
+    for settings in [json!({ "auto_certificate": false }), json!({ "remove_certificate": true })] {
+        let refused = setting.server.put(&path, &with_settings(settings)).await;
+        assert_eq!(refused.status, 400, "{refused:?}");
+    }
+    let both = with_settings(json!({ "auto_certificate": false, "remove_certificate": true }));
+    assert_eq!(setting.server.put(&path, &both).await.ok()["certificate"], Value::Null);
+    setting.stop().await;
+}
+
+#[tokio::test]
+async fn another_clusters_certificate_is_served_until_one_is_issued_here() {
+    let setting = Setting::start().await;
+    let closed: SocketAddr = "127.0.0.1:1".parse().unwrap();
+    setting.authority.check_at(closed, closed);
+    let exported = pair(DOMAIN, 0);
+    let managed = json!({ "issued": true, "next_order": "2030-01-01T00:00:00Z" });
+    let path =
+        setting.route(json!({ "certificate": exported, "managed_certificate": managed })).await;
+    let has_failed = |route: &Value| route["managed_certificate"]["problem"].is_string();
+    let failed = setting.until(&path, "failed", has_failed).await;
+    assert_eq!(failed["certificate"]["cert"], exported["cert"]);
     setting.stop().await;
 }
 

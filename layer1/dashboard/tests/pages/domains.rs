@@ -115,3 +115,54 @@ async fn restrictions_are_shown_and_changed() {
     let open = route().await;
     assert!(open.rate_limit.is_none() && !open.settings.unwrap_or_default().restricts_access());
 }
+
+#[tokio::test]
+async fn a_certificate_is_uploaded_moved_and_removed() {
+    const PAGE: &str = "/apps/shop/domains";
+    let site = Site::start().await;
+    site.cluster.app("shop").await;
+    let release = json!({"processes": {"web": {"args": ["web"], "service": "next-web"}}});
+    site.cluster.app_with("next", release, json!({"web": 1})).await;
+    let admin = site.login("ada", "admin", On::Team("default")).await;
+    let route = json!({"type": "http", "domain": "own.test", "service": "shop-web", "drain_backends": true});
+    let id = site.cluster.post("/apps/shop/routes", &route.to_string()).await.field("id");
+    let directory = tempfile::tempdir().unwrap();
+    let openssl = |words: &str| {
+        let mut command = std::process::Command::new("openssl");
+        let output = command.args(words.split(' ')).current_dir(&directory).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stdout).into_owned()
+    };
+    openssl(
+        "req -x509 -newkey ed25519 -nodes -subj /CN=own -addext subjectAltName=DNS:own.test -out cert -keyout key",
+    );
+    let key = openssl("pkey -in key");
+    let upload = async |chain: String| {
+        let fields = [("_page", PAGE), ("chain", chain.as_str()), ("key", key.as_str())];
+        admin.post(&format!("{PAGE}/{id}/certificate"), &fields).await.body
+    };
+    for (words, hint) in [
+        ("crl2pkcs7 -nocrl -certfile cert", "openssl pkcs7 -in FILE"),
+        ("pkcs12 -export -in cert -inkey key -passout pass:", "openssl pkcs12 -in FILE"),
+        ("x509 -in cert -outform DER", "openssl x509 -inform DER"),
+    ] {
+        let page = upload(openssl(words)).await;
+        assert!(page.contains(hint), "{words}: {page}");
+    }
+
+    // Saving the form with the redirect unchecked does not turn it off for good.
+    admin.post(&format!("{PAGE}/{id}/update"), &[("service", "shop-web")]).await;
+    upload(openssl("x509 -in cert")).await;
+    admin.post(&format!("{PAGE}/{id}/move"), &[("app", "next")]).await;
+    let path = format!("/apps/next/routes/http/{id}");
+    let moved = site.cluster.get(&path).await.ok();
+    assert!(
+        moved["certificate"].is_object() && moved["settings"]["https_redirect"] == true,
+        "{moved}"
+    );
+
+    admin
+        .post(&format!("/apps/next/domains/{id}/remove-certificate"), &[("confirm", "next")])
+        .await;
+    assert!(site.cluster.get(&path).await.ok()["certificate"].is_null());
+}

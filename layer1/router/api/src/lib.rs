@@ -9,6 +9,7 @@ mod counters;
 mod demand;
 mod domain;
 mod event;
+mod file_format;
 mod load;
 mod maintenance;
 mod managed;
@@ -27,6 +28,7 @@ pub use counters::{
 pub use demand::{DEMAND_INTERVAL, DemandReport, DemandStream, ServiceDemand};
 pub use domain::{DomainName, DomainProblem};
 pub use event::{Backend, Event, EventKind, UnknownEventKind};
+pub use file_format::UnsupportedFormat;
 pub use load::JobLoad;
 pub use maintenance::Maintenance;
 pub use managed::{AcmeChallenge, ManagedCertificate};

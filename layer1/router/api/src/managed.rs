@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// The state of an automatic certificate. Set by the controller, ignored in requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ManagedCertificate {
-    /// Whether the route's `certificate` is the automatic one.
+    /// Whether the route's `certificate` is the automatic one. If not, it is an upload that is served until then.
     #[serde(default)]
     pub issued: bool,
     /// Why the last request failed.

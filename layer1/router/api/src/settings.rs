@@ -19,10 +19,16 @@ const MAX_NAME: usize = 64;
 /// Redirects, limits and access of an HTTP route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct HttpSettings {
-    /// `false`: the controller requests no certificate for the domain.
+    /// `false`: the controller requests no certificate for the domain. `true`, in requests only: it requests one now,
+    /// which replaces an uploaded certificate once it is issued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub auto_certificate: Option<bool>,
-    /// Whether requests by HTTP are redirected to HTTPS once the domain has a certificate of its own.
+    /// In updates only: removes the uploaded certificate at once, and allows a change that leaves the domain without a
+    /// valid certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub remove_certificate: bool,
+    /// Whether requests by HTTP are redirected to HTTPS once the domain has a certificate of its own. Unless it is
+    /// `false`, the controller sets it when the domain gets a valid certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub https_redirect: Option<bool>,
     /// For how many seconds browsers must use HTTPS only (`Strict-Transport-Security`).

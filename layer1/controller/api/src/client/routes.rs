@@ -4,7 +4,9 @@ use kit_http::ClientError;
 use kit_ids::RouteId;
 
 use super::{Client, path};
-use crate::{AppMaintenance, MaintenanceUpdate, Route, RouteCheck, RouteKind, RouterConfirmation};
+use crate::{
+    AppMaintenance, MaintenanceUpdate, Route, RouteCheck, RouteKind, RouteMove, RouterConfirmation,
+};
 
 impl Client {
     /// All routes, with certificates and their keys.
@@ -42,6 +44,17 @@ impl Client {
         let id = route.id.as_ref().map_or("", |id| id.as_str());
         let url = path(&["apps", app, "routes", route.kind.as_str(), id]);
         self.http.put_json(&url, route).await
+    }
+
+    /// Moves a domain's route, with the app's routes for its paths, to another app.
+    pub async fn move_route(
+        &self,
+        app: &str,
+        id: &RouteId,
+        request: &RouteMove,
+    ) -> Result<Route, ClientError> {
+        let url = format!("{}/move", route_path(app, RouteKind::Http, id));
+        self.http.post_json(&url, request).await
     }
 
     pub async fn delete_route(

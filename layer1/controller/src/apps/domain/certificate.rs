@@ -38,8 +38,9 @@ pub(super) fn checked(given: &ClusterCertificate, domain: &str) -> Result<Cluste
     if ca.contains("PRIVATE KEY") {
         return Err(Error::field("tls_cert", "has a private key among its public certificates"));
     }
-    let problems =
+    let mut problems =
         crate::apps::routes::certificates::warnings(identity.chain_pem(), &wildcard(domain));
+    problems.extend(crate::apps::routes::chain::problem(identity.chain_pem()));
     match problems.first() {
         Some(problem) => Err(Error::field("tls_cert", format!("cannot be used: {problem}"))),
         None => Ok(with_ca(ca, &identity)),

@@ -3,8 +3,9 @@
 use controller_api::{Route, RouteKind};
 use kit_ids::AppId;
 
+use super::check::verdict;
 use crate::config::CertificateSettings;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::store;
 use crate::store::change::Change;
 
@@ -18,33 +19,65 @@ pub(super) fn is_wanted(route: &Route) -> bool {
     route.settings.as_ref().is_some_and(|settings| settings.auto_certificate == Some(true))
 }
 
-/// Requests a certificate for a new or changed route, if its domain is eligible. Then HTTP is redirected
-/// to HTTPS, unless the route disables it.
+/// Whether a route gets an automatic certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Order {
+    NotRequested,
+    Requested,
+    /// The route's own certificate is served until the requested one is issued.
+    ReplacesUpload,
+}
+
+/// Requests a certificate for a new or changed route, if its domain is eligible.
+///
+/// The route's own certificate prevents that, unless a client requests its replacement or the route comes with
+/// `managed_certificate`: then a replacement is already in progress, or the certificate was issued in another cluster.
 pub(super) async fn expect(
     change: &Change<'_>,
     orders: Option<&CertificateSettings>,
     app: &AppId,
     route: &mut Route,
-) -> Result<()> {
-    route.managed_certificate = None;
-    let is_off = || {
-        let settings = route.settings.as_ref();
-        settings.is_some_and(|settings| settings.auto_certificate == Some(false))
-    };
+) -> Result<Order> {
+    let is_wanted = is_wanted(route);
+    let is_temporary = route.managed_certificate.take().is_some() || is_wanted;
+    if let Some(settings) = &mut route.settings {
+        // These flags apply once: a certificate that the user uploads later is kept.
+        settings.auto_certificate.take_if(|is_on| *is_on);
+        settings.remove_certificate = false;
+    }
+
+    let is_off =
+        route.settings.as_ref().is_some_and(|settings| settings.auto_certificate == Some(false));
     let has_own = route.certificate.as_ref().is_some_and(|certificate| !certificate.is_empty());
     let is_ordered = route.kind == RouteKind::Http
         && route.path == "/"
-        && !has_own
-        && !is_off()
+        && (!has_own || is_temporary)
+        && !is_off
         && orders.is_some_and(|orders| orders.covers(&route.domain))
-        && store::certificate_orders::request(change, app, &route.domain, is_wanted(route)).await?;
-    if let Some(settings) = &mut route.settings {
-        // The flag applies once: a certificate that the user uploads later is kept.
-        settings.auto_certificate = settings.auto_certificate.filter(|is_on| !is_on);
+        && store::certificate_orders::request(change, app, &route.domain, is_wanted).await?;
+    if !is_ordered {
+        return Ok(Order::NotRequested);
     }
-    let is_new = route.id.is_none();
-    if is_ordered && is_new {
+
+    if route.id.is_none() {
         route.settings.get_or_insert_default().https_redirect.get_or_insert(true);
     }
-    Ok(())
+    if has_own && !store::certificate_orders::is_current(change.tx(), &route.domain).await? {
+        return Ok(Order::ReplacesUpload);
+    }
+    route.certificate = None;
+    Ok(Order::Requested)
+}
+
+/// The error for a client whose request for an automatic certificate had no effect.
+pub(super) fn refusal(orders: Option<&CertificateSettings>, route: &Route) -> Error {
+    let reason = match verdict::certificate_refusal(orders, &route.domain) {
+        _ if !super::is_whole_domain(route) => "Only the route of a whole domain has one.",
+        "" => "The platform's clients pin the cluster certificate.",
+        reason => reason,
+    };
+    let site = super::label(route);
+    Error::invalid(format!(
+        "cannot request a certificate for {site}. {reason} The route is unchanged"
+    ))
 }

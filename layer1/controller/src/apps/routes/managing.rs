@@ -38,20 +38,32 @@ pub(crate) async fn update(
     change.announce(Some(&app), EventType::Route, &id, Op::Update, &route)
 }
 
-/// With `is_replaced`, the transaction adds another route for the same domain, so its paths can stay.
+/// Takes the stored route with the ID of `route` from another app, and gives it the `service` of `route`.
+pub(crate) async fn take(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    caller: &Caller,
+    app: &App,
+    route: Route,
+) -> Result<()> {
+    store::routes::lock(change).await?;
+    let stored = store::routes::find(change.tx(), &route.id.ok_or(Error::NotFound)?).await?;
+    let source = stored.parent_ref.rsplit('/').next().unwrap_or_default();
+    let source = caller.app(change.tx(), source, Role::Admin).await?;
+    let moved = vec![Route { service: route.service, ..stored }];
+    super::moving::transfer(controller, change, caller, &source, app, moved).await
+}
+
 pub(crate) async fn remove(
     change: &mut Change<'_>,
     caller: &Caller,
     app: &App,
     route: &Route,
-    is_replaced: bool,
 ) -> Result<()> {
     caller.require(app, Role::Admin)?;
     let id = route.id.as_ref().ok_or(Error::NotFound)?;
     store::routes::lock(change).await?;
-    if !is_replaced {
-        super::refuse_orphans(change, route).await?;
-    }
+    super::refuse_orphans(change, route).await?;
     store::routes::delete(change, id).await?;
     change.announce(app.id.as_ref(), EventType::RouteDeletion, id, Op::Other, route)
 }

@@ -89,8 +89,12 @@ pub(crate) async fn add_missing(
         if is_whole_domain(&copy) {
             store::certificate_orders::discard_foreign(change, &app, &copy.domain).await?;
         }
-        managed::expect(change, orders, &app, &mut copy).await?;
-        let id = store::routes::insert(change, copy).await?.id.ok_or(Error::NotFound)?;
+        let order = managed::expect(change, orders, &app, &mut copy).await?;
+        let replaces_upload = order == managed::Order::ReplacesUpload;
+        let id = store::routes::insert(change, copy, replaces_upload)
+            .await?
+            .id
+            .ok_or(Error::NotFound)?;
         let added = store::routes::find(change.tx(), &id).await?;
         change.announce(Some(&app), EventType::Route, &id, Op::Create, &added)?;
     }

@@ -3,6 +3,7 @@
 
 pub(crate) mod app_json;
 pub(crate) mod certificates;
+pub(crate) mod chain;
 pub(crate) mod check;
 mod domains;
 mod limits;
@@ -10,6 +11,7 @@ pub(crate) mod maintenance;
 mod managed;
 pub(crate) mod managing;
 pub(crate) mod migration;
+pub(crate) mod moving;
 mod redirects;
 mod rights;
 pub(crate) mod router_log;
@@ -28,6 +30,7 @@ use kit_pg::PgError;
 use router_api::{RouteBodyError, RouteRefusal, WARNING_HEADER};
 
 pub(crate) use self::domains::ClusterDomain;
+use self::managed::Order;
 pub(crate) use self::rights::{check_default_domain, check_tcp_limit};
 use crate::apps::protection;
 use crate::error::{Error, Result};
@@ -115,11 +118,15 @@ pub(crate) async fn update(
     protection::routes::check_change(controller.config(), &stored, Some(&wanted))?;
     secrets::restore(&caller, &mut wanted, &stored);
     let is_new_pair = wanted.wanted_certificate().is_some();
-    let route = replace(&controller, &change, &caller, &app, &stored, wanted).await?;
+    let is_removal = certificates::is_removed(&wanted);
+    let route = replace(&controller, &mut change, &caller, &app, &stored, wanted).await?;
     redirects::refuse_loop(&change, Some(&caller), &route).await?;
     note_in_audit(&route);
     if is_new_pair {
         audit::note("new_certificate", true);
+    }
+    if is_removal {
+        audit::note("remove_certificate", true);
     }
     change.announce(Some(&app), EventType::Route, &id, Op::Update, &route)?;
     change.commit().await?;
@@ -222,13 +229,18 @@ async fn insert(
     if is_whole_domain(&route) {
         store::certificate_orders::discard_foreign(change, app, &route.domain).await?;
     }
-    route.certificate = match route.wanted_certificate() {
-        Some(pair) => certificates::store(change, orders, &route, pair).await?,
-        // An empty certificate counts as none and is returned as sent.
-        None => route.certificate,
-    };
-    managed::expect(change, orders, app, &mut route).await?;
-    let mut stored = store::routes::insert(change, route).await?;
+    // An empty certificate counts as none and is returned as sent.
+    if let Some(pair) = route.wanted_certificate() {
+        route.certificate = store::certificates::store(change, &pair).await?;
+    }
+    if is_new {
+        route.certificate.as_ref().map_or(Ok(()), certificates::check_chain)?;
+        if redirects_by_default(change, &route).await? {
+            route.settings.get_or_insert_default().https_redirect.get_or_insert(true);
+        }
+    }
+    let order = managed::expect(change, orders, app, &mut route).await?;
+    let mut stored = store::routes::insert(change, route, order == Order::ReplacesUpload).await?;
     usage.check_growth(change).await?;
     let id = stored.id.clone().ok_or(Error::NotFound)?;
     let announced = store::routes::find(change.tx(), &id).await?;
@@ -239,6 +251,16 @@ async fn insert(
     stored.maintenance.clone_from(&announced.maintenance);
     change.announce(Some(app), EventType::Route, &id, Op::Create, &announced)?;
     Ok(stored.without_page())
+}
+
+/// Whether a new route redirects HTTP to HTTPS because of its upload, or because the route of its domain does.
+async fn redirects_by_default(change: &Change<'_>, route: &Route) -> Result<bool> {
+    if route.kind != RouteKind::Http || route.path == "/" {
+        return Ok(certificates::has_valid(route) && !host_api::is_platform_service(&route.service));
+    }
+    let routes = store::routes::of_domain(change.tx(), &route.domain).await?;
+    let settings = routes.into_iter().find(is_whole_domain).and_then(|root| root.settings);
+    Ok(settings.is_some_and(|settings| settings.https_redirect == Some(true)))
 }
 
 /// A renamed app's services keep their names, but clients derive them from the current name.
@@ -306,7 +328,7 @@ async fn refuse_orphans(change: &Change<'_>, route: &Route) -> Result<()> {
 /// Domain and draining cannot change; a body without a certificate keeps the stored one.
 async fn replace(
     controller: &Controller,
-    change: &Change<'_>,
+    change: &mut Change<'_>,
     caller: &Caller,
     app: &AppId,
     stored: &Route,
@@ -355,15 +377,31 @@ async fn replace(
     if stored.path == "/" && route.path != "/" {
         refuse_orphans(change, stored).await?;
     }
-    route.certificate = match route.wanted_certificate() {
-        Some(pair) => certificates::store(change, orders, &route, pair).await?,
-        None if managed::is_wanted(&route) || managed::has_ordered(stored) => None,
-        None => stored.certificate.clone(),
-    };
-    managed::expect(change, orders, app, &mut route).await?;
-    let updated = store::routes::update(change, &id, route).await?;
+
+    route.certificate = certificates::upload_after_update(change, stored, &route).await?;
+    // A new upload cancels the replacement of the previous one.
+    let is_kept = certificates::is_same(&route, stored);
+    route.managed_certificate = stored.managed_certificate.clone().filter(|_| is_kept);
+    let order = managed::expect(change, orders, app, &mut route).await?;
+    if order == Order::NotRequested && managed::is_wanted(&requested) {
+        return Err(managed::refusal(orders, &route));
+    }
+
+    let updated = store::routes::update(change, &id, route, order == Order::ReplacesUpload).await?;
     usage.check_growth(change).await?;
-    Ok(updated)
+    if !certificates::is_removed(&requested) {
+        certificates::refuse_loss(stored, &updated)?;
+    } else if managed::has_ordered(stored) && managed::has_ordered(&updated) {
+        return Err(Error::invalid(format!(
+            "the certificate of {} is automatic: to remove it, add --no-auto-certificate",
+            stored.domain
+        )));
+    }
+    if certificates::is_same(&updated, stored) || !certificates::has_valid(&updated) {
+        return Ok(updated);
+    }
+    store::routes::redirect_to_https(change, &updated.domain).await?;
+    store::routes::find(change.tx(), &id).await
 }
 
 fn key(kind: &str, id: &str) -> Result<(RouteKind, RouteId)> {

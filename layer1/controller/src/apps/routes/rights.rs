@@ -41,7 +41,8 @@ pub(super) async fn check(
         (RouteKind::Http, Some(stored)) if stored.path == route.path => Ok(()),
         (RouteKind::Http, _) => {
             let cluster = ClusterDomain::load(controller.config(), change.tx()).await?;
-            check_site(&cluster, change.tx(), caller, app, &route.domain, route.path == "/").await
+            let claim = if route.path == "/" { Claim::Domain } else { Claim::Path };
+            check_site(&cluster, change.tx(), caller, app, &route.domain, claim).await
         }
         (RouteKind::Tcp | RouteKind::Udp, Some(stored)) if stored.port == route.port => Ok(()),
         (RouteKind::Tcp | RouteKind::Udp, Some(_)) => check_port(caller, route),
@@ -50,6 +51,28 @@ pub(super) async fn check(
             check_tcp_limit(change.tx(), caller, app.team_name(), 1).await
         }
     }
+}
+
+/// Checks a route that `target` takes from `source` as if it were added after its removal there.
+pub(super) async fn check_move(
+    controller: &Controller,
+    change: &Change<'_>,
+    caller: &Caller,
+    source: &AppId,
+    target: &App,
+    route: &Route,
+) -> Result<()> {
+    if caller.is_cluster_admin() {
+        return Ok(());
+    }
+    caller.require(target, Role::Admin)?;
+    claim_service(change, caller, target, &route.service).await?;
+    // The paths move with their domain.
+    if route.path != "/" {
+        return Ok(());
+    }
+    let cluster = ClusterDomain::load(controller.config(), change.tx()).await?;
+    check_site(&cluster, change.tx(), caller, target, &route.domain, Claim::DomainOf(source)).await
 }
 
 /// Refuses a name for an app if its default route would take a domain of the platform or of another app.
@@ -61,7 +84,7 @@ pub(crate) async fn check_default_domain(
 ) -> Result<()> {
     let cluster = ClusterDomain::load(controller.config(), db).await?;
     match cluster.of_app(&app.name).filter(|_| !caller.is_cluster_admin()) {
-        Some(domain) => check_site(&cluster, db, caller, app, &domain, true).await,
+        Some(domain) => check_site(&cluster, db, caller, app, &domain, Claim::Domain).await,
         None => Ok(()),
     }
 }
@@ -134,6 +157,15 @@ fn check_port(caller: &Caller, route: &Route) -> Result<()> {
     caller.require_cluster_admin(&format!("a {kind} port outside the range {first} to {last}"))
 }
 
+/// What an app is about to get.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Claim<'a> {
+    Path,
+    Domain,
+    /// A domain that this app gives up.
+    DomainOf(&'a AppId),
+}
+
 /// A path needs the consent of the domain's app. A domain needs that of every app that has a route for it, and of the
 /// app whose wildcard would otherwise receive its requests.
 async fn check_site(
@@ -142,8 +174,9 @@ async fn check_site(
     caller: &Caller,
     app: &App,
     domain: &str,
-    is_root: bool,
+    claim: Claim<'_>,
 ) -> Result<()> {
+    let is_root = claim != Claim::Path;
     let mut names = vec![domain.to_owned()];
     if is_root {
         if let Some(what) = cluster.restriction(app, domain) {
@@ -151,7 +184,10 @@ async fn check_site(
         }
         names.extend(domains::wildcards(domain).filter(|name| cluster.is_owned_by(domain, name)));
     }
-    let sites = store::sharing::sites(db, &names).await?;
+    let mut sites = store::sharing::sites(db, &names).await?;
+    if let Claim::DomainOf(source) = claim {
+        sites.retain(|site| site.domain != domain || site.app.as_ref() != Some(source));
+    }
     let root_of = |name: &String| sites.iter().find(|site| site.is_root && site.domain == *name);
     let paths = sites.iter().filter(|site| is_root && !site.is_root && site.domain == domain);
     for site in names.iter().find_map(root_of).into_iter().chain(paths) {

@@ -137,7 +137,7 @@ async fn save_app(db: &impl GenericClient, member: &Member) -> Result<SavedApp> 
     }
     for mut route in store::routes::of_app(db, id).await? {
         // The cluster finds or requests such a certificate by itself.
-        if route.managed_certificate.take().is_some() {
+        if route.managed_certificate.take_if(|managed| managed.issued).is_some() {
             route.certificate = None;
         }
         saved.routes.push(Route { id: None, ..route.without_page() });

@@ -263,7 +263,7 @@ impl Rehearsal<'_, '_> {
         for mut route in routes::changes(self.change.tx(), &self.members, &order.target).await? {
             let (name, label) = (route.service.clone(), route.label());
             let (verb, is_wanted) = match route.action {
-                Action::Add => ("add", true),
+                Action::Add | Action::Take => ("add", true),
                 Action::Update => ("update", true),
                 Action::Remove | Action::Move => ("remove", false),
             };

@@ -1,7 +1,7 @@
 //! The routes of services. A route that stays keeps its certificate and settings, and routes that were added by hand
 //! are never removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compose_plan::{Route as Wanted, Service};
 use controller_api::{App, Route, RouteKind, RouteSummary, port_service};
@@ -22,16 +22,18 @@ use crate::store::compose::Target;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Action {
     Remove,
-    /// A whole domain goes from one service to another, while its paths stay.
+    /// A service gives up a whole domain for another one's `Take`, while its paths stay.
     Move,
     Update,
+    /// A service gets another one's route, with its certificate, settings and restrictions.
+    Take,
     Add,
 }
 
 pub(crate) struct RouteChange {
     pub(crate) service: String,
     pub(crate) action: Action,
-    /// For `Move`, the route of the service that loses the domain.
+    /// For `Move`, the route of the service that loses the domain. For `Take`, it has that route's ID.
     route: Route,
 }
 
@@ -82,9 +84,20 @@ pub(crate) async fn changes(
     }
     let added = changes.iter().filter(|it| it.action == Action::Add && it.is_whole_domain());
     let added: BTreeSet<_> = added.map(|it| it.route.domain.clone()).collect();
+    let mut moved = BTreeMap::new();
     for change in changes.iter_mut().filter(|it| it.action == Action::Remove) {
         if change.is_whole_domain() && added.contains(&change.route.domain) {
             change.action = Action::Move;
+            moved.insert(change.route.domain.clone(), change.route.id.clone());
+        }
+    }
+    for change in &mut changes {
+        if change.action == Action::Add
+            && change.is_whole_domain()
+            && let Some(id) = moved.remove(&change.route.domain)
+        {
+            change.action = Action::Take;
+            change.route.id = id;
         }
     }
     // A path needs the route of its whole domain, and a port that the cluster chooses must not be a requested one.
@@ -193,9 +206,13 @@ impl RouteChange {
                 member.state.routes.extend(self.route.id.clone());
             }
             Action::Update => managing::update(controller, change, caller, app, route).await?,
-            Action::Remove | Action::Move => {
-                let is_replaced = self.action == Action::Move;
-                managing::remove(change, caller, app, &route, is_replaced).await?;
+            Action::Take => {
+                Box::pin(managing::take(controller, change, caller, app, route)).await?;
+                member.state.routes.extend(self.route.id.clone());
+            }
+            Action::Move => member.state.routes.retain(|id| Some(id) != route.id.as_ref()),
+            Action::Remove => {
+                managing::remove(change, caller, app, &route).await?;
                 member.state.routes.retain(|id| Some(id) != route.id.as_ref());
             }
         }

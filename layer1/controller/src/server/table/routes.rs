@@ -4,13 +4,14 @@ use controller_api as api;
 use controller_api::Role::{Admin, Deployer, Viewer};
 
 use super::row::{Cheap, Row, TeamAudit, Unaudited, delete, get, post, put};
-use crate::apps::routes::{self, maintenance, routers};
+use crate::apps::routes::{self, maintenance, moving, routers};
 use crate::identity::auth::Rule::{App, Authenticated};
 use crate::request::Decoding;
 use crate::request::body_limit::BodyLimit;
 
 const ROUTE: &str = "/apps/{app}/routes/{kind}/{id}";
 const CHECK: &str = "/apps/{app}/routes/{kind}/{id}/check";
+const MOVE: &str = "/apps/{app}/routes/{kind}/{id}/move";
 const WAIT: &str = "Seconds to wait for the routers, at most 20.";
 
 #[rustfmt::skip]
@@ -31,6 +32,10 @@ pub(super) fn rows() -> Vec<Row> {
         put(ROUTE, App(Admin), TeamAudit, Cheap, routes::update, "Change a route")
             .takes::<api::Route>()
             .limit(BodyLimit::MEDIUM)
+            .returns::<api::Route>(),
+        post(MOVE, App(Admin), TeamAudit, Cheap, moving::post, "Move a domain to another app")
+            .note("It requires the role admin on that app too. The app's routes for the domain's paths move with it.")
+            .takes::<api::RouteMove>()
             .returns::<api::Route>(),
         delete(ROUTE, App(Admin), TeamAudit, Cheap, routes::delete, "Remove a route"),
         get("/apps/{app}/routers", App(Viewer), Unaudited, Cheap, routers::get, "Wait until routers serve the routes")

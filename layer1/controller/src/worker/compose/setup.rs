@@ -166,7 +166,7 @@ impl Run<'_> {
 
     fn note_route(&mut self, route: &RouteChange) {
         let verb = match route.action {
-            Action::Add => "Added",
+            Action::Add | Action::Take => "Added",
             Action::Update => "Updated",
             Action::Remove | Action::Move => "Removed",
         };

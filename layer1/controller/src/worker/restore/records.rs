@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 use controller_api::{
-    App, Artifact, Autoscale, Certificate, HttpSettings, META_SYSTEM_IMAGE, Nanoseconds,
-    NewSchedule, ProcessCounts, ProcessTags, Release, Resource, RestoreKind, Route, RouteKind,
-    SavedVolume, ScalingPolicy, Volume,
+    App, Artifact, Autoscale, Certificate, HttpSettings, META_SYSTEM_IMAGE, ManagedCertificate,
+    Nanoseconds, NewSchedule, ProcessCounts, ProcessTags, Release, Resource, RestoreKind, Route,
+    RouteKind, SavedVolume, ScalingPolicy, Volume,
 };
 use kit_backup::Backup;
 use kit_ids::ArtifactId;
@@ -284,6 +284,12 @@ fn route(row: &Row, files: &Rows) -> Step<Route> {
         id: row.maybe("id")?,
         created_at: time(row.text("created_at")).unwrap_or(base.created_at),
         certificate: certificate.map(|it| Certificate::new(it.text("cert"), it.text("key"))),
+        managed_certificate: row.flag("replaces_upload").then_some(ManagedCertificate {
+            issued: false,
+            problem: None,
+            next_order: base.created_at,
+            challenge: None,
+        }),
         path: row.text("path").to_owned(),
         leader: row.flag("leader"),
         sticky: row.flag("sticky"),

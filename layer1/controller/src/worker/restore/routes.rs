@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use controller_api::{RestoreOrigin, RestoreSetting, Route, RouteKind, RouteSummary, service_name};
+use controller_api::{
+    BasicUser, Network, RestoreOrigin, RestoreSetting, Route, RouteKind, RouteSummary, service_name,
+};
 use kit_ids::AppId;
 
 use super::switch::Switch;
@@ -140,12 +142,17 @@ async fn is_less_public_now(
         saved
             .routes
             .iter()
-            .any(|it| (it.id == route.id || is_same(it, route)) && it.settings == route.settings)
+            .any(|it| (it.id == route.id || is_same(it, route)) && access(it) == access(route))
     };
     let mut restricted =
         current.iter().filter(|it| it.settings.as_ref().is_some_and(|it| it.restricts_access()));
     Ok(!restricted.all(is_saved)
         || (!takes_domains && has_http(&saved.routes) && !has_http(&current)))
+}
+
+/// Who may use a route. Its other settings may change without a user, as the redirect to HTTPS does.
+fn access(route: &Route) -> Option<(&[Network], &[BasicUser])> {
+    route.settings.as_ref().map(|settings| (&settings.allow[..], &settings.users[..]))
 }
 
 /// Whether the app had this route of its files. Somebody may have removed it by hand.

@@ -220,6 +220,10 @@ fn routes() -> Vec<Case> {
         case("PUT /apps/$app/routes/http/$route", Admin)
             .body(r#"{"type": "http", "domain": "$domain", "service": "$service"}"#),
         case("DELETE /apps/$app/routes/http/$route", Admin),
+        // A domain cannot be moved to its own app.
+        case("POST /apps/$app/routes/http/$route/move", Admin)
+            .body(r#"{"app": "$app"}"#)
+            .status(400),
         case("GET /apps/$app/routes/http/$route/check", Viewer),
         case("GET /apps/$app/routers?wait=0", Viewer),
         case("GET /apps/$app/maintenance", Viewer),

@@ -137,15 +137,29 @@ async fn a_renamed_service_takes_over_the_domain_and_the_volume() {
         ComposeRequest::up(ComposeSource { domains, ..source(&yaml) })
     };
     world.apply(&request("old")).await;
+    let mut route = world.api().app_routes("shop-old").await.unwrap().remove(0);
+    route.certificate =
+        serde_json::from_value(crate::route_uploads::pair("shop.example.com", 0)).unwrap();
+    route.rate_limit = Some("5/s".to_owned());
+    let before = world.api().update_route("shop-old", &route).await.unwrap();
     let plan = world.plan(&request("new")).await;
     assert_eq!((changes(&plan), plan.deletable.len()), ("create new, stop old".to_owned(), 0));
     let done = steps(&world.apply(&request("new")).await);
     let at = |step: &str| done.iter().position(|it| it == step).expect(step);
     assert!(at("old: Stopped") < at("new: Deploying v1"));
+    let after = world.api().app_routes("shop-new").await.unwrap().remove(0);
+    assert_eq!((after.certificate, after.rate_limit), (before.certificate, before.rate_limit));
     let services = world.api().compose_project("shop").await.unwrap().services;
     let shown = Vec::from_iter(services.iter().map(|it| (it.urls.join(" "), it.is_orphan)));
-    let url = |path: &str| (format!("http://shop.example.com{path}"), false);
-    assert_eq!(shown, [url("/api"), url(""), (String::new(), true)]);
+    let url = |url: &str| (url.to_owned(), false);
+    assert_eq!(
+        shown,
+        [
+            url("http://shop.example.com/api"),
+            url("https://shop.example.com"),
+            (String::new(), true)
+        ]
+    );
     let owner = &world.current("new").await.processes["web"].volumes[0].app;
     assert_eq!(owner, services[2].app_id.as_str());
     assert_eq!(

@@ -200,6 +200,8 @@ services:
         ..RestoreRequest::new(RestoreKind::Project, "stack")
     };
 
+    // A certificate has turned on the redirect since the backup, which restricts nobody.
+    world.sql(r#"UPDATE routes SET settings = settings || '{"https_redirect": true}'"#).await;
     world.restore(&request("a")).await;
     assert_eq!(
         routes("a").await,

@@ -5,11 +5,12 @@ use axum::Router;
 use axum::extract::{Path, Query};
 use chrono::{DateTime, Utc};
 use controller_api::{
-    Certificate, Client, DnsState, Route, RouteCheck, RouteKind, RouteSummary, Timestamp,
+    Certificate, Client, DnsState, Route, RouteCheck, RouteKind, RouteMove, RouteSummary,
+    Timestamp, UnsupportedFormat,
 };
 use futures_util::future::join_all;
 use kit_http::routing::{get, post};
-use kit_tls::Leaf;
+use kit_tls::{Identity, Leaf};
 use serde::Deserialize;
 
 use super::links::{self, Link};
@@ -33,6 +34,8 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/domains/tcp", post(add_tcp))
         .route("/apps/{app}/domains/{id}/update", post(update))
         .route("/apps/{app}/domains/{id}/certificate", post(upload_certificate))
+        .route("/apps/{app}/domains/{id}/remove-certificate", post(remove_certificate))
+        .route("/apps/{app}/domains/{id}/move", post(move_to_app))
         .route("/apps/{app}/domains/{id}/automatic", post(use_automatic))
         .route("/apps/{app}/domains/{id}/remove", post(remove))
 }
@@ -72,7 +75,13 @@ impl Row {
     }
 
     fn redirects_to_https(&self) -> bool {
-        self.route.settings.as_ref().is_some_and(|it| it.https_redirect == Some(true))
+        redirects_to_https(&self.route)
+    }
+
+    fn has_upload(&self) -> bool {
+        let is_issued =
+            self.route.managed_certificate.as_ref().is_some_and(|managed| managed.issued);
+        self.route.certificate.is_some() && !is_issued
     }
 
     /// The value of the form's field, which is also the flag of `flynn route update`.
@@ -208,7 +217,16 @@ fn certificate_state(route: &Route) -> CertificateState {
     let date = end.map(|end| end.format("%Y-%m-%d").to_string()).unwrap_or_default();
     let managed = route.managed_certificate.as_ref();
     let problem = managed.and_then(|managed| managed.problem.as_deref());
+    let is_pending = managed.is_some_and(|managed| !managed.issued);
     let (badge, text) = match (problem, &leaf) {
+        (Some(problem), Some(_)) if is_pending => (
+            Tone::Warning.badge("Request failed"),
+            format!("{}. Your own is still served; it expires on {date}.", capitalized(problem)),
+        ),
+        (None, Some(_)) if is_pending => (
+            Tone::Busy.badge("Requesting"),
+            format!("Your own is served until an automatic one is issued; it expires on {date}."),
+        ),
         (Some(problem), Some(_)) => (Tone::Warning.badge("Renewal failed"), capitalized(problem)),
         (Some(problem), None) => (Tone::Danger.badge("No certificate"), capitalized(problem)),
         (None, None) if managed.is_some() => (
@@ -242,6 +260,10 @@ fn certificate_state(route: &Route) -> CertificateState {
     };
     let next_attempt = problem.and(managed).map(|managed| Timestamp(managed.next_order));
     CertificateState { badge, text, next_attempt, is_automatic: managed.is_some() }
+}
+
+fn redirects_to_https(route: &Route) -> bool {
+    route.settings.as_ref().is_some_and(|settings| settings.https_redirect == Some(true))
 }
 
 type RoutePath = Path<(String, String)>;
@@ -303,7 +325,7 @@ async fn explain_duplicate(api: &Client, app: &str, mut route: Route) -> Error {
     let text = match is_own {
         true => format!("This app already has {name}. To change it, choose Edit in the list."),
         false => format!(
-            "Another app already has {name}. Have it removed there, or enter another domain."
+            "Another app already has {name}. An admin of both apps can move a domain here from that app's Domains page."
         ),
     };
     Error::field("domain", text)
@@ -326,7 +348,10 @@ async fn update(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Re
     let mut route = find(&api, &app, &id).await?;
     route.service = fields.required("service")?.to_owned();
     set_redirect(&mut route, &fields)?;
-    route.settings.get_or_insert_default().https_redirect = Some(fields.has("https_redirect"));
+    // An untouched checkbox is not a choice, so a later certificate still turns the redirect on.
+    if fields.has("https_redirect") != redirects_to_https(&route) {
+        route.settings.get_or_insert_default().https_redirect = Some(fields.has("https_redirect"));
+    }
     route.compress = fields.optional("compression").map(|choice| choice == "compress");
     api.update_route(&app, &route).await?;
     applied(&api, &app, format!("{} was updated", RouteSummary::from(&route))).await
@@ -340,27 +365,68 @@ async fn upload_certificate(
     let pem = |name| fields.required(name).map(|text| text.replace("\r\n", "\n"));
     let (chain, key) = (pem("chain")?, pem("key")?);
     if Leaf::from_pem(&chain).is_err() {
-        return Err(Error::field(
-            "chain",
-            "Enter a certificate in PEM format. It begins with -----BEGIN CERTIFICATE-----.",
-        ));
+        return Err(Error::field("chain", explain_format(&chain)));
+    }
+    if !key.contains("-----BEGIN ") {
+        let command = UnsupportedFormat::DerKey.conversion("FILE");
+        let text = format!(
+            "Enter a private key in PEM format. To convert one in DER format, run: {command}"
+        );
+        return Err(Error::field("key", text));
     }
     let route =
         Route { certificate: Some(Certificate::new(&chain, &key)), ..find(&api, &app, &id).await? };
-    api.update_route(&app, &route).await.map_err(Error::at("key"))?;
+    let is_pair = Identity::from_pem(&chain, &key).is_ok();
+    api.update_route(&app, &route).await.map_err(Error::at(if is_pair {
+        "chain"
+    } else {
+        "key"
+    }))?;
     applied(&api, &app, format!("The certificate of {} was saved", route.domain)).await
+}
+
+/// A binary file does not survive being pasted, so its format may be unknown.
+fn explain_format(text: &str) -> String {
+    if let Some(format) = UnsupportedFormat::detect(text.as_bytes()) {
+        return format!(
+            "This is {format}. To convert it to PEM, run: {}",
+            format.conversion("FILE")
+        );
+    }
+    let formats =
+        [UnsupportedFormat::Pkcs12, UnsupportedFormat::DerCertificate, UnsupportedFormat::Pkcs7Der];
+    let hints = formats.map(|format| format!("For {format}, run “{}”.", format.conversion("FILE")));
+    format!(
+        "Enter a certificate in PEM format. It begins with -----BEGIN CERTIFICATE-----. {}",
+        hints.join(" ")
+    )
+}
+
+async fn remove_certificate(
+    Api(api): Api,
+    Path((app, id)): RoutePath,
+    fields: Fields,
+) -> Result<Done> {
+    fields.confirm(&api.app(&app).await?.name)?;
+    let mut route = find(&api, &app, &id).await?;
+    route.settings.get_or_insert_default().remove_certificate = true;
+    api.update_route(&app, &route).await?;
+    applied(&api, &app, format!("The certificate of {} was removed", route.domain)).await
+}
+
+async fn move_to_app(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Result<Done> {
+    let id = id.parse().map_err(|_| Error::NotFound)?;
+    let service = fields.optional("service").map(str::to_owned);
+    let request = RouteMove { app: fields.required("app")?.to_owned(), service };
+    let route = api.move_route(&app, &id, &request).await.map_err(Error::at("app"))?;
+    applied(&api, &request.app, format!("{} was moved to {}", route.domain, request.app)).await
 }
 
 async fn use_automatic(Api(api): Api, Path((app, id)): RoutePath) -> Result<Done> {
     let mut route = find(&api, &app, &id).await?;
     route.settings.get_or_insert_default().auto_certificate = Some(true);
-    let domain = &route.domain;
-    Ok(Done::notice(match api.update_route(&app, &route).await?.managed_certificate {
-        Some(_) => format!("A certificate for {domain} is being requested."),
-        None => format!(
-            "{domain} uses the cluster's certificate: its name is not public, or automatic certificates are off."
-        ),
-    }))
+    api.update_route(&app, &route).await?;
+    Ok(Done::notice(format!("A certificate for {} is being requested.", route.domain)))
 }
 
 async fn remove(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Result<Done> {

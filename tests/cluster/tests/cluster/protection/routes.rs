@@ -185,6 +185,7 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
     ("POST", "/apps/{app}/routes", Destructive(path_routes)),
     ("PUT", "/apps/{app}/routes/{kind}/{id}", Destructive(route_changes)),
     ("DELETE", "/apps/{app}/routes/{kind}/{id}", Destructive(route_changes)),
+    ("POST", "/apps/{app}/routes/{kind}/{id}/move", Safe("it refuses every system app")),
     ("POST", "/apps/{app}/volumes", Destructive(volume_imports)),
     ("DELETE", "/apps/{app}/volumes", Destructive(volume_removals)),
     ("POST", "/apps/{app}/volumes/claim", Safe("it only finds or creates shared volumes")),
