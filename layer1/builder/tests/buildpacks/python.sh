@@ -293,6 +293,17 @@ test_an_indirect_local_package_prevents_reuse() {
   same "$(value 04-python "$install")" 'The next build installs again, because b is a local package'
 }
 
+test_downloads_are_kept_until_an_archive_changes() {
+  build='rm -rf static; mkdir -p "$downloads"; uv() { cat "$UV_CACHE_DIR/a" 2>/dev/null || true; mkdir -p "$UV_CACHE_DIR"; echo cached >"$UV_CACHE_DIR/a"; }
+    install_third_party() { uv; }; finish_packages() { :; }; dependency_key=; fill_venv requirements.txt
+    mkdir static; cp a.zip static; use_download_cache; uv'
+  put a.zip old
+  same "$(value 04-python "$build")" ''
+  same "$(value 04-python "$build")" $'cached\ncached'
+  put a.zip new
+  same "$(value 04-python "$build")" ''
+}
+
 test_only_complete_pins_outlast_the_day() {
   install='python=/usr/bin/python3 uv_bin=uv; today() { echo monday; }; install_dependencies'
   put requirements.txt 'Django==6.0' 'sql.parse==0.5'

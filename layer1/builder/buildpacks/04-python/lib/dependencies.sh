@@ -126,9 +126,10 @@ sync_uv_lock() {
 # Identifies the environment for the keys of layers that depend on it.
 installed_packages() { printf '%s\n' "$python" .venv/lib/python*/site-packages/*.dist-info; }
 
-# For installations that are not a layer, but may be large.
+# For installations that are not a layer, but may be large. They have their own cache, because the build may have created
+# archives since the dependencies were installed.
 use_download_cache() {
   fetch_downloads
-  discard_stale_downloads "$(system_packages)" uv
-  export UV_CACHE_DIR=$downloads/uv
+  discard_stale_downloads "$(system_packages)" uv-hook
+  export UV_CACHE_DIR=$downloads/uv-hook
 }
