@@ -11,7 +11,7 @@ use crate::error::Result;
 
 pub(crate) type Args = Listing<Action>;
 
-/// List or change how long a stopping job gets for open requests, and then to exit after SIGTERM
+/// List or change how long a stopping job gets to exit after SIGTERM
 #[derive(Debug, clap::Subcommand)]
 pub(crate) enum Action {
     /// Set the stop timeout and deploy a release with it
