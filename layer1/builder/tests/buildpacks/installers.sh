@@ -228,7 +228,8 @@ check_node() {
     put libs/tool/package.json '{"name": "tool", "version": "1.0.0", "dependencies": {"left": "1"}}'
     put "${@:2}"
     tarball vendor/billing.tgz billing old
-    if $is_locked; then quietly "$1" install; fi
+    # For root, the default cache of Yarn 1 is outside the home directory.
+    if $is_locked; then YARN_CACHE_FOLDER=$TMPDIR/yarn-cache quietly "$1" install; fi
     rm -rf node_modules libs/tool/node_modules .yarn
     check reused tarball vendor/billing.tgz billing new
   done
