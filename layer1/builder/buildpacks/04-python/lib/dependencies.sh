@@ -130,6 +130,6 @@ installed_packages() { printf '%s\n' "$python" .venv/lib/python*/site-packages/*
 # archives since the dependencies were installed.
 use_download_cache() {
   fetch_downloads
-  discard_stale_downloads "$(system_packages)" uv-hook
-  export UV_CACHE_DIR=$downloads/uv-hook
+  discard_stale_downloads "$(system_packages)" uv-other
+  export UV_CACHE_DIR=$downloads/uv-other
 }
