@@ -161,6 +161,7 @@ async fn configure(demo: &Demo) {
            UPDATE routes SET leader = true, sticky = true, disable_keep_alives = true, upgrades = '{{pinger}}',
              log_requests = true, settings = '{{"allow": ["192.0.2.0/24"], "hsts": 60}}', restricted = true,
              rate_limit = '5/s', compress = true WHERE domain = '{own}' AND path = '/';
+           UPDATE routes SET settings = '{{}}' WHERE domain = 'store.test';
            INSERT INTO maintenance VALUES ('{id}', now(), '<p>Back soon</p>');
            INSERT INTO scaling_policies (app_id, type, sleep_after, min_count, max_count, target_requests, target_cpu)
              VALUES ('{id}', 'web', 3600000000000, 1, 3, 20, 70)"#

@@ -112,7 +112,10 @@ async fn a_move_needs_both_apps_and_respects_the_owners_of_the_domain() {
     let user = cluster.user("ada", "admin", On::Team("default")).await;
     let grant = async |role: &str| {
         cluster
-            .put("/teams/blue/members/ada@example.com", &json!({ "role": role }).to_string())
+            .put(
+                "/teams/blue/members/ada@example.com",
+                &json!({ "role": role, "confirm": true }).to_string(),
+            )
             .await
             .ok();
     };
