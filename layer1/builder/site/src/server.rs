@@ -533,7 +533,7 @@ mod tests {
         fs::write(dir.path().join("static.json"), json).unwrap();
         let settings = Settings::load(dir.path()).unwrap();
         let (root, compressed) = (dir.path().to_owned(), Compressed::default());
-        let site = Site { settings, root, release: String::new(), compressed };
+        let site = Site { settings, root, compressed };
         for (path, scheme, host, want) in [
             ("/old/", "https", "a.test", Some((302, "/new"))),
             ("/a?b=c", "http", "a.test:8080", Some((301, "https://a.test/a?b=c"))),
