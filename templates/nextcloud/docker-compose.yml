@@ -6,7 +6,7 @@ services:
       NEXTCLOUD_ADMIN_USER: ${ADMIN_USER}
       NEXTCLOUD_ADMIN_PASSWORD: ${ADMIN_PASSWORD}
       NEXTCLOUD_TRUSTED_DOMAINS: ${DOMAIN}
-      # The router sends X-Forwarded-For instead of X-Real-IP, from an address of the cluster's private network.
+      # Nextcloud reads X-Forwarded-For, which the router sends from an address of the cluster's private network.
       APACHE_DISABLE_REWRITE_IP: "1"
       TRUSTED_PROXIES: 10.0.0.0/8 100.64.0.0/10 172.16.0.0/12 192.168.0.0/16 198.18.0.0/15
       OVERWRITEPROTOCOL: https

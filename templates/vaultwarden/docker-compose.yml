@@ -5,8 +5,6 @@ services:
     environment:
       DOMAIN: https://${DOMAIN}
       ADMIN_TOKEN: ${ADMIN_TOKEN}
-      # The router sends no X-Real-IP, and strips a client's X-Forwarded-For.
-      IP_HEADER: X-Forwarded-For
       SIGNUPS_ALLOWED: "false"
     volumes:
       - data:/data

@@ -64,6 +64,8 @@ pub(crate) struct Backend {
     pub(crate) in_flight: InFlight,
     /// Upgraded connections. They count for balancing, but a drain does not wait for them.
     tunnels: AtomicU64,
+    /// The requests in flight whose response is an event stream.
+    event_streams: AtomicU64,
     pub(crate) pool: Pool,
     /// Until this tick it is tried after all others.
     avoided_until: AtomicU64,
@@ -173,6 +175,7 @@ impl Backend {
             token,
             in_flight,
             tunnels,
+            event_streams: AtomicU64::new(0),
             pool,
             avoided_until: AtomicU64::new(0),
             is_last_resort: AtomicBool::new(false),
@@ -223,6 +226,10 @@ impl Backend {
         JobLoad {
             job_id: self.identity.job.clone(),
             open: self.load(),
+            finite: self
+                .in_flight
+                .count()
+                .saturating_sub(self.event_streams.load(Ordering::Relaxed)),
             response_age_millis: responded.map(|at| self.age_millis().saturating_sub(at)),
         }
     }
@@ -280,12 +287,23 @@ impl BackendSearch {
 #[derive(Debug)]
 pub(crate) struct RequestGuard {
     pub(crate) backend: Arc<Backend>,
+    is_event_stream: bool,
 }
 
 impl RequestGuard {
     /// Returns None if the backend is draining.
     pub(crate) fn take(backend: &Arc<Backend>) -> Option<Self> {
-        backend.in_flight.acquire().then(|| Self { backend: backend.clone() })
+        backend
+            .in_flight
+            .acquire()
+            .then(|| Self { backend: backend.clone(), is_event_stream: false })
+    }
+
+    /// Marks the request as one that may never finish.
+    pub(crate) fn into_event_stream(mut self) -> Self {
+        self.backend.event_streams.fetch_add(1, Ordering::Relaxed);
+        self.is_event_stream = true;
+        self
     }
 
     /// Converts the request to a tunnel, for which a drain does not wait.
@@ -297,6 +315,9 @@ impl RequestGuard {
 
 impl Drop for RequestGuard {
     fn drop(&mut self) {
+        if self.is_event_stream {
+            self.backend.event_streams.fetch_sub(1, Ordering::Relaxed);
+        }
         if self.backend.in_flight.leave() {
             self.backend.drained.notify_one();
         }

@@ -174,8 +174,9 @@ async fn request(addr: SocketAddr, host: &str) -> ProbeResult {
     let Ok(mut stream) = TcpStream::connect(addr).await else { return ProbeResult::Unreachable };
     let text = format!(
         "GET {PROBE_PATH} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {PROBE_USER_AGENT}\r\nAccept: */*\r\n\
-         X-Forwarded-For: {}\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Port: 443\r\nConnection: close\r\n\r\n",
-        addr.ip()
+         X-Forwarded-For: {ip}\r\nX-Real-IP: {ip}\r\nX-Forwarded-Proto: https\r\nX-Forwarded-Port: 443\r\n\
+         Connection: close\r\n\r\n",
+        ip = addr.ip()
     );
     let mut line = [0; "HTTP/1.1 200".len()];
     if stream.write_all(text.as_bytes()).await.is_err()

@@ -9,6 +9,8 @@ pub struct JobLoad {
     pub job_id: String,
     /// Open requests, WebSockets, TCP connections and UDP flows.
     pub open: u64,
+    /// Those of them that can be expected to finish: HTTP requests other than event streams.
+    pub finite: u64,
     /// The time since its last response with a status below 500, or since the end of its last TCP connection on
     /// which it sent data. Null if there was none.
     pub response_age_millis: Option<u64>,

@@ -1,13 +1,10 @@
 //! What a route's settings decide before a request reaches its app: certificate challenges, allowed addresses,
 //! rate limits, users, and the size of the body.
 
-use std::net::IpAddr;
 use std::slice;
 use std::sync::Arc;
 
-use ::http::header::{
-    AUTHORIZATION, CONTENT_LENGTH, HeaderName, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE,
-};
+use ::http::header::{AUTHORIZATION, CONTENT_LENGTH, STRICT_TRANSPORT_SECURITY, WWW_AUTHENTICATE};
 use ::http::uri::PathAndQuery;
 use ::http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
 use base64::Engine as _;
@@ -16,7 +13,7 @@ use http_body::Body;
 use routes::Restrictions;
 
 use super::ReplyBody;
-use super::{reply, request};
+use super::{proxy_headers, reply, request};
 use crate::client_network::client_of;
 use crate::connection::Peer;
 use crate::table::Target;
@@ -25,10 +22,8 @@ use crate::worker::Worker;
 /// Where certificate authorities ask whether a domain leads here (RFC 8555, 8.3).
 const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
-
-/// Headers from which some frameworks and servers take the path. Trusted proxies pass them on from their clients.
-const PATH_HEADERS: [&str; 4] = ["x-original-url", "x-rewrite-url", "script_name", "path_info"];
+/// Headers from which some frameworks and servers take the path.
+const PATH_HEADERS: [&str; 2] = ["script_name", "path_info"];
 
 /// The answer to a certificate authority. Apps get all other requests below the path.
 pub(super) fn challenge<B>(
@@ -92,7 +87,7 @@ fn refuse_client<B>(
     routes: &[Arc<Target>],
     request: &mut Request<B>,
 ) -> Option<Response<ReplyBody>> {
-    let client = client(worker, peer, request.headers());
+    let client = proxy_headers::client(worker, peer, request.headers());
     let settings = || routes.iter().filter_map(|route| route.settings.as_ref());
     let mut lists = settings().map(|settings| &settings.allow).filter(|list| !list.is_empty());
     if !lists.all(|list| list.iter().any(|network| network.contains(client))) {
@@ -135,26 +130,6 @@ pub(super) fn add_hsts(target: &Target, is_https: bool, headers: &mut HeaderMap)
 /// Whether the client used HTTPS, to the router or to a trusted proxy in front of it.
 pub(super) fn is_https(peer: &Peer, headers: &HeaderMap) -> bool {
     request::protocol_of_client(headers, peer) == "https"
-}
-
-/// The client's address: behind trusted proxies, the last one that is none of theirs.
-pub(super) fn client(worker: &Worker, peer: &Peer, headers: &HeaderMap) -> IpAddr {
-    if !peer.is_trusted() {
-        return peer.addr;
-    }
-    let lines: Vec<&str> =
-        headers.get_all(X_FORWARDED_FOR).iter().filter_map(|line| line.to_str().ok()).collect();
-    let forwarded = lines.iter().rev().flat_map(|line| line.rsplit(','));
-    // What precedes an invalid entry may be the client's invention.
-    let addrs = forwarded.map_while(|entry| entry.trim().parse::<IpAddr>().ok());
-    let mut last = peer.addr;
-    for addr in addrs {
-        last = addr;
-        if !worker.shared.trusts(addr) {
-            break;
-        }
-    }
-    last
 }
 
 fn is_user(settings: &router_api::HttpSettings, headers: &HeaderMap) -> bool {

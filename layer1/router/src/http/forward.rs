@@ -38,6 +38,7 @@ pub(super) async fn serve(
     mut incoming: Box<Request<Incoming>>,
 ) -> Result<Response<ReplyBody>, GatewayError> {
     request::remove_hop_by_hop(incoming.headers_mut(), false);
+    request::remove_overridden_condition(incoming.headers_mut());
     request::set_forwarded(incoming.headers_mut(), worker, peer);
     prefix::set_header(target, incoming.headers_mut());
     *incoming.version_mut() = Version::HTTP_11;
@@ -175,9 +176,15 @@ impl Attempt<'_> {
             }
         };
         let unsent = error.take_message().or_else(|| copy.map(RepeatableHead::request));
-        match unsent.filter(|_| is_reused) {
+        // Oversized headers are a response: the app has handled the request.
+        match unsent.filter(|_| is_reused && !error.error().is_parse_too_large()) {
             Some(request) => Err(SendError::Closed(Box::new(request))),
-            None => Err(SendError::Final(failure(error.error(), self.backend, upload.as_deref()))),
+            None => Err(SendError::Final(failure(
+                self.worker,
+                error.error(),
+                self.backend,
+                upload.as_deref(),
+            ))),
         }
     }
 
@@ -215,6 +222,7 @@ impl Attempt<'_> {
 }
 
 pub(super) fn failure(
+    worker: &Worker,
     error: &hyper::Error,
     backend: &Arc<Backend>,
     upload: Option<&Upload>,
@@ -223,6 +231,15 @@ pub(super) fn failure(
     // hyper's user errors are those of the client's body.
     if error.is_user() || upload.is_some_and(Upload::has_failed) {
         GatewayError::ClientGone
+    } else if error.is_parse_too_large() {
+        let limits = &worker.shared.limits;
+        GatewayError::HeadTooLarge {
+            backend: backend.clone(),
+            max_bytes: limits.head_bytes,
+            max_lines: limits.head_lines,
+        }
+    } else if error.is_parse() {
+        GatewayError::InvalidResponse(backend.clone(), error.to_string())
     } else {
         GatewayError::ConnectionClosed(backend.clone())
     }
@@ -274,9 +291,17 @@ fn finish(
     if target.sticky {
         add_cookie(&mut parts.headers, token, &guard.backend);
     }
+    let guard = if is_event_stream(&parts.headers) { guard.into_event_stream() } else { guard };
     let forwarded = Forwarded::new(worker, guard, sender, body);
     let forwarded = if target.disable_keep_alives { forwarded.closing() } else { forwarded };
     Ok(Response::from_parts(parts, ReplyBody::backend(forwarded)))
+}
+
+fn is_event_stream(headers: &HeaderMap) -> bool {
+    const MEDIA_TYPE: &[u8] = b"text/event-stream";
+    let content_type = headers.get(::http::header::CONTENT_TYPE);
+    let start = content_type.and_then(|value| value.as_bytes().get(..MEDIA_TYPE.len()));
+    start.is_some_and(|start| start.eq_ignore_ascii_case(MEDIA_TYPE))
 }
 
 /// Sets the sticky cookie, unless the client has it.

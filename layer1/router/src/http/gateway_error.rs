@@ -20,6 +20,10 @@ pub(crate) enum GatewayError {
     Unreachable(Arc<Backend>, std::io::Error),
     /// A job ended the connection instead of answering.
     ConnectionClosed(Arc<Backend>),
+    /// A job's response headers exceed the limit of bytes or of lines.
+    HeadTooLarge { backend: Arc<Backend>, max_bytes: usize, max_lines: usize },
+    /// A job sent something that is not an HTTP response, with the parser's reason.
+    InvalidResponse(Arc<Backend>, String),
     /// A job sent a response that does not belong to this request.
     UnexpectedUpgrade(Arc<Backend>),
     /// A job did not answer in time.
@@ -38,9 +42,10 @@ impl GatewayError {
         match self {
             Self::ClientGone | Self::ClientStalled => "The request was incomplete.",
             Self::NoInstance | Self::Unreachable(..) => "The application is not running.",
-            Self::ConnectionClosed(_) | Self::UnexpectedUpgrade(_) => {
-                "The application did not return a valid response."
-            }
+            Self::ConnectionClosed(_)
+            | Self::HeadTooLarge { .. }
+            | Self::InvalidResponse(..)
+            | Self::UnexpectedUpgrade(_) => "The application did not return a valid response.",
             Self::Timeout(..) | Self::RouteTimeout(_) => "The application did not respond in time.",
             Self::NotStarted(..) => "The application has not started yet.",
             Self::LimitReached(_) => "There are too many requests at the moment.",
@@ -70,6 +75,17 @@ impl fmt::Display for ErrorText<'_> {
             }
             GatewayError::ConnectionClosed(backend) => {
                 write!(f, "{} closed the connection without a response", at(backend))
+            }
+            GatewayError::HeadTooLarge { backend, max_bytes, max_lines } => {
+                write!(
+                    f,
+                    "{} sent response headers that exceed the limit of {} KiB or {max_lines} lines",
+                    at(backend),
+                    max_bytes / 1024
+                )
+            }
+            GatewayError::InvalidResponse(backend, reason) => {
+                write!(f, "{} sent an invalid HTTP response: {reason}", at(backend))
             }
             GatewayError::UnexpectedUpgrade(backend) => {
                 write!(f, "{} switched protocols without an upgrade request", at(backend))

@@ -8,6 +8,7 @@ mod forward;
 mod gateway_error;
 mod hold;
 mod prefix;
+mod proxy_headers;
 mod redirect;
 mod registry_alias;
 mod reply;
@@ -94,6 +95,12 @@ async fn respond(
     let mut line = RouterLine::start(worker, &target, (&info, host, begun));
     let log_entry = |status| AccessLogEntry::new(worker, &target, (&info, status, begun));
     let mut counted = CountedRequest::new(&target.counter, worker, begun);
+    if peer.is_trusted() {
+        proxy_headers::verify_host(&mut request, |host, path| {
+            let other = tables.find(worker.index, port, host, path);
+            other.is_some_and(|other| Arc::ptr_eq(&other.service, &target.service))
+        });
+    }
     let own_response = redirect::respond(worker, peer, &target, &request)
         .or_else(|| access::refuse(worker, peer, (&target, restrictions), &mut request))
         .or_else(|| Some(reply::maintenance(&info, target.maintenance.as_ref()?)))
@@ -108,7 +115,7 @@ async fn respond(
         counted.set_status(response.status());
         return router_line::attach(line, response.map(|body| body.with_log_entry(entry)));
     }
-    hold::record_wake(&target, &info, || access::client(worker, peer, request.headers()));
+    hold::record_wake(&target, &info, || proxy_headers::client(worker, peer, request.headers()));
     let negotiation = (target.compress && !is_upgrade).then(|| Negotiation::start(&mut request));
     let response = match answer(worker, peer, (&target, is_upgrade), request).await {
         Ok((mut response, permits)) => {

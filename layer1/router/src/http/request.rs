@@ -2,8 +2,8 @@
 //! headers are removed and added. Nothing else of a message changes.
 
 use ::http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, TE, TRANSFER_ENCODING,
-    UPGRADE,
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, HeaderName, IF_MODIFIED_SINCE,
+    IF_NONE_MATCH, TE, TRANSFER_ENCODING, UPGRADE,
 };
 use ::http::uri::{PathAndQuery, Scheme};
 use ::http::{HeaderMap, HeaderValue, Method, Request, Uri, Version};
@@ -11,11 +11,11 @@ use bytes::Bytes;
 use http_body::Frame;
 
 use super::RequestBody;
+use super::proxy_headers::{self, first_of_list, is_proxy_header};
 use crate::connection::Peer;
 use crate::pool::Protocol;
 use crate::worker::Worker;
 
-const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const X_REQUEST_START: HeaderName = HeaderName::from_static("x-request-start");
@@ -189,6 +189,14 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, upgrade: bool) {
     }
 }
 
+/// Removes `If-Modified-Since` where a server must ignore it (RFC 9110, 13.1.3). Some do not, and after a rollback
+/// return 304 for a file that is older than the client's copy.
+pub(super) fn remove_overridden_condition(headers: &mut HeaderMap) {
+    if headers.contains_key(IF_NONE_MATCH) {
+        headers.remove(IF_MODIFIED_SINCE);
+    }
+}
+
 /// Returns the request's id: the client's if it is valid, or else a new one.
 pub(super) fn identify(headers: &mut HeaderMap) -> HeaderValue {
     match headers.get(X_REQUEST_ID) {
@@ -201,14 +209,14 @@ pub(super) fn identify(headers: &mut HeaderMap) -> HeaderValue {
     }
 }
 
-/// Adds the headers that describe the client and the request. Values from clients are removed, unless the
-/// operator trusts their address.
+/// Adds the headers that describe the client and the request. See [`proxy_headers`] for those that
+/// arrive.
 pub(super) fn set_forwarded(headers: &mut HeaderMap, worker: &Worker, peer: &Peer) {
-    remove_proxy_headers(headers, peer.is_trusted());
+    proxy_headers::remove(headers, peer.is_trusted());
     let trusted = peer.is_trusted().then_some(&*headers);
     let forwarded_proto = trusted.and_then(forwarded_proto);
     let port = trusted.and_then(|headers| headers.get(X_FORWARDED_PORT)).and_then(first_of_list);
-    let port = port.filter(|port| port.as_bytes().iter().all(u8::is_ascii_digit));
+    let port = port.filter(|port| port.to_str().is_ok_and(is_port));
     let (proto, port) = match (forwarded_proto, port) {
         (Some(proto), Some(port)) => (proto, port),
         // A proxy that terminates TLS and names no port uses the default one.
@@ -221,14 +229,14 @@ pub(super) fn set_forwarded(headers: &mut HeaderMap, worker: &Worker, peer: &Pee
             port.unwrap_or_else(|| peer.listener.port_text.clone()),
         ),
     };
+    proxy_headers::set_client(headers, worker, peer, &proto);
     headers.insert(X_FORWARDED_PROTO, proto);
     headers.insert(X_FORWARDED_PORT, port);
-    if peer.is_trusted() {
-        append(headers, X_FORWARDED_FOR, &peer.ip);
-    } else {
-        headers.insert(X_FORWARDED_FOR, peer.ip.clone());
-    }
     headers.insert(X_REQUEST_START, now(worker));
+}
+
+fn is_port(text: &str) -> bool {
+    !text.starts_with('+') && text.parse::<std::num::NonZeroU16>().is_ok()
 }
 
 fn forwarded_proto(headers: &HeaderMap) -> Option<HeaderValue> {
@@ -240,58 +248,6 @@ fn forwarded_proto(headers: &HeaderMap) -> Option<HeaderValue> {
 pub(super) fn protocol_of_client(headers: &HeaderMap, peer: &Peer) -> HeaderValue {
     let forwarded = if peer.is_trusted() { forwarded_proto(headers) } else { None };
     forwarded.unwrap_or_else(|| peer.listener.proto.clone())
-}
-
-/// Removes headers that only proxies may send. Spellings with underscores are removed too: programs behind
-/// CGI, WSGI or Rack cannot distinguish them from dashes.
-fn remove_proxy_headers(headers: &mut HeaderMap, is_trusted: bool) {
-    let is_gone = |name: &&HeaderName| match name.as_str().contains('_') {
-        true => {
-            let dashed = name.as_str().replace('_', "-");
-            is_proxy_header(&dashed) || UNIQUE_HEADERS.contains(&dashed.as_str())
-        }
-        // In CGI it would become HTTP_PROXY, the proxy for the program's own requests (httpoxy).
-        false => *name == "proxy" || !is_trusted && is_proxy_header(name.as_str()),
-    };
-    let gone: Vec<HeaderName> = headers.keys().filter(is_gone).cloned().collect();
-    for name in gone {
-        headers.remove(name);
-    }
-}
-
-/// Headers besides `X-Forwarded-…` by which proxies describe the client and its request.
-const PROXY_HEADERS: [&str; 14] = [
-    "client-ip",
-    "forwarded",
-    "forwarded-for",
-    "front-end-https",
-    "x-client-ip",
-    "x-cluster-client-ip",
-    "x-host",
-    "x-http-host-override",
-    "x-original-host",
-    "x-original-url",
-    "x-real-ip",
-    "x-rewrite-url",
-    "x-scheme",
-    "x-url-scheme",
-];
-
-/// Headers whose spelling with underscores is removed, since a program could read it in place of the real
-/// one.
-const UNIQUE_HEADERS: [&str; 8] = [
-    "content-length",
-    "content-type",
-    "proxy",
-    "transfer-encoding",
-    "x-request-id",
-    "x-request-start",
-    "proxy-connection",
-    "keep-alive",
-];
-
-fn is_proxy_header(name: &str) -> bool {
-    name.starts_with("x-forwarded") || PROXY_HEADERS.contains(&name)
 }
 
 /// Headers that the router sets or validates itself.
@@ -307,26 +263,10 @@ pub(super) fn allowed_trailers(frame: Frame<Bytes>) -> Frame<Bytes> {
             for name in [CONNECTION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, X_REQUEST_ID] {
                 trailers.remove(name);
             }
-            remove_proxy_headers(&mut trailers, false);
+            proxy_headers::remove(&mut trailers, false);
             Frame::trailers(trailers)
         }
         Err(data) => data,
-    }
-}
-
-/// With several proxies the value is a list. Its first entry describes the client.
-fn first_of_list(value: &HeaderValue) -> Option<HeaderValue> {
-    let first = value.to_str().ok()?.split(',').next()?.trim();
-    HeaderValue::from_str(first).ok().filter(|first| !first.is_empty())
-}
-
-/// Appends a value; all lines of this header become one.
-fn append(headers: &mut HeaderMap, name: HeaderName, ours: &HeaderValue) {
-    if headers.contains_key(&name) {
-        headers.append(&name, ours.clone());
-        join(headers, &name, b", ");
-    } else {
-        headers.insert(name, ours.clone());
     }
 }
 

@@ -50,7 +50,7 @@ pub(super) async fn serve(
     let response = sender.send(outgoing);
     let response = in_time(worker, backend, upload.as_deref(), response).await?;
     let mut response =
-        response.map_err(|error| failure(&error, &guard.backend, upload.as_deref()))?;
+        response.map_err(|error| failure(worker, &error, &guard.backend, upload.as_deref()))?;
     if target.sticky {
         add_cookie(response.headers_mut(), token.as_deref(), &guard.backend);
     }

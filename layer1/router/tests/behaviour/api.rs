@@ -67,7 +67,9 @@ async fn a_backend_is_up_then_down_then_drained() {
         assert_eq!(get_host(router.http(), "h", "/").await.text(), "other");
     }
     // New subscribers get the current state first, then the same events.
-    let mut late = Listener::open(&router, "backend-up,backend-drained").await;
+    let mut late = Listener::open(&router, "backend-up,backend-down,backend-drained").await;
+    late.expect(EventKind::BackendUp, "h-1").await;
+    late.expect(EventKind::BackendDown, "h-1").await;
     late.expect(EventKind::BackendUp, "h-2").await;
     free.send_replace(true);
     assert_eq!(blocked.answer().await.text(), "done");
@@ -109,6 +111,10 @@ async fn only_requested_events_of_services_with_draining_are_sent() {
     let loud = Route { drain_backends: true, ..http_route(2, "loud", "loud") };
     router.serve(&[http_route(1, "quiet", "quiet"), loud]).await;
     events.expect(EventKind::BackendUp, "h-9").await;
+
+    let mut events = Listener::open(&router, "backend-drained").await;
+    router.serve(&[http_route(2, "loud", "loud")]).await;
+    events.expect(EventKind::BackendDrained, "h-9").await;
 }
 
 #[tokio::test]
@@ -149,4 +155,36 @@ async fn the_load_of_a_job_is_reported_while_it_drains_too() {
     free.send_replace(true);
     assert_eq!(blocked.answer().await.text(), "done");
     eventually("the response", || async { load().await == [("h-1".to_owned(), 0, true)] }).await;
+}
+
+#[tokio::test]
+async fn an_event_stream_is_not_expected_to_finish() {
+    let router = Router::start().await;
+    let backend = Backend::answering(|head, _| {
+        let kind = if head.first_line().contains("/events") { "event-stream" } else { "csv" };
+        format!("HTTP/1.1 200 OK\r\nContent-Type: text/{kind}; charset=utf-8\r\n\r\ndata: 1\n\n")
+    })
+    .await;
+    router.route_to(http_route(1, "h", "web"), &[backend.addr]).await;
+    let load = async || {
+        let response = get_host(router.api(), "router-api", "/load").await;
+        let loads: Vec<router_api::JobLoad> = serde_json::from_str(response.text()).unwrap();
+        Vec::from_iter(loads.into_iter().map(|load| (load.open, load.finite)))
+    };
+    let open = async |path: &str| {
+        let mut connection = Connection::open(router.http()).await;
+        connection
+            .write(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        soon("the response's head", connection.read_head()).await.unwrap();
+        connection
+    };
+
+    let stream = open("/events").await;
+    assert_eq!(load().await, [(1, 0)]);
+    let _download = open("/report").await;
+    assert_eq!(load().await, [(2, 1)]);
+    drop(stream);
+    eventually("the stream's end", || async { load().await == [(1, 1)] }).await;
 }

@@ -110,3 +110,29 @@ async fn a_browser_gets_a_page_if_no_route_matches() {
     assert_eq!(answer.status, 404);
     assert!(answer.text().contains("no application at no.&lt;b&gt;"), "{}", answer.text());
 }
+
+#[tokio::test]
+async fn an_invalid_response_is_logged_with_its_cause() {
+    let router = Router::start().await;
+    let (aggregator, log) = aggregator().await;
+    router.sources.set_addrs("logaggregator", &[aggregator.addr]);
+    let backend = Backend::answering(|head, _| match head.first_line().split(' ').nth(1) {
+        Some("/large") => format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "x".repeat(70_000)),
+        Some("/many") => format!("HTTP/1.1 200 OK\r\n{}\r\n", "X: y\r\n".repeat(1100)),
+        _ => "SSH-2.0-OpenSSH\r\n".to_owned(),
+    })
+    .await;
+    router.route_to(route_of_app(1, "h", "web"), &[backend.addr]).await;
+    let too_large = "sent response headers that exceed the limit of 64 KiB or 1024 lines";
+    for (path, want) in
+        [("/large", too_large), ("/many", too_large), ("/ssh", "sent an invalid HTTP response: ")]
+    {
+        let want = format!("503 GET {path}: the job at {} {want}", backend.addr);
+        // The first lines may be sent before the aggregator is known.
+        eventually(&want, || async {
+            assert_eq!(get_host(router.http(), "h", path).await.status, 503);
+            log.lock().contains(&want)
+        })
+        .await;
+    }
+}

@@ -114,11 +114,12 @@ async fn backends_learn_about_the_client_and_nothing_else_changes() {
     assert_eq!(head.first_line(), "GET /a%2Fb/(x)?q=1&r HTTP/1.1");
     assert_eq!(head.header("host").unwrap(), "X.foo.bar:80");
     assert_eq!(head.header("x-forwarded-for").unwrap(), "127.0.0.1");
+    assert_eq!(head.header("x-real-ip").unwrap(), "127.0.0.1");
     assert_eq!(head.header("x-forwarded-proto").unwrap(), "http");
     assert_eq!(head.header("x-forwarded-port").unwrap(), port.to_string());
     assert_eq!(head.header("x-request-start").unwrap().len(), 13);
     assert_eq!(head.header("x-request-id").unwrap().len(), 36);
-    assert_eq!(head.text.lines().count(), 7, "nothing more: {}", head.text);
+    assert_eq!(head.text.lines().count(), 8, "nothing more: {}", head.text);
 
     let request = "GET //foo/bar HTTP/1.1\r\nHost: x.foo.bar\r\nX-Request-Start: 1\r\nX-Request-Id: aaaaaaaaaaaaaaaaaaaa\r\nTe: trailers\r\n\
         Connection: keep-alive, Foo\r\nFoo: 1\r\nProxy-Authorization: p\r\n\r\n";
@@ -378,4 +379,18 @@ async fn a_backend_without_answer_times_out_and_a_slow_upload_does_not() {
         slow.write(b"x").await.unwrap();
     }
     assert_eq!(slow.answer().await.text(), "30");
+}
+
+#[tokio::test]
+async fn a_date_condition_is_removed_beside_a_tag() {
+    let router = Router::start().await;
+    let backend = Backend::echo().await;
+    router.route_to(http_route(1, "h", "web"), &[backend.addr]).await;
+    let date = "If-Modified-Since: Thu, 01 Jan 2026 00:00:00 GMT\r\n";
+    for (tag, has_date) in [("", true), ("If-None-Match: \"a\"\r\n", false)] {
+        let request = format!("GET / HTTP/1.1\r\nHost: h\r\n{date}{tag}\r\n");
+        let response = Connection::open(router.http()).await.ask(&request).await;
+        assert!(response.text().contains(tag), "{response:?}");
+        assert_eq!(response.text().contains(date), has_date, "{response:?}");
+    }
 }

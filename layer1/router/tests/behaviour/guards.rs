@@ -36,13 +36,18 @@ use Expected::{Forwarded, Refused};
 const SMUGGLED: &str = "GET /smuggled HTTP/1.1\r\nHost: h.x\r\n\r\n";
 
 /// Headers by which proxies describe clients, and spellings that programs do not distinguish from them.
-const PROXY_HEADERS: [(&str, &str); 15] = [
+const PROXY_HEADERS: [(&str, &str); 20] = [
     ("forwarded", "for=9.9.9.9;host=evil.example"),
     ("x-forwarded-host", "evil.example"),
     ("x-forwarded-server", "evil.example"),
     ("x-forwarded-prefix", "/evil"),
     ("x-forwarded-ssl", "on"),
-    ("x-real-ip", "9.9.9.9"),
+    ("cf-connecting-ip", "9.9.9.9"),
+    ("true-client-ip", "9.9.9.9"),
+    ("fastly-client-ip", "9.9.9.9"),
+    ("cf-visitor", r#"{"scheme":"https"}"#),
+    ("cf_connecting_ip", "9.9.9.9"),
+    ("x.forwarded.for", "9.9.9.9"),
     ("client-ip", "9.9.9.9"),
     ("x-original-url", "/evil"),
     ("x_forwarded_for", "9.9.9.9"),
@@ -83,6 +88,7 @@ fn smuggling() -> Vec<(&'static str, ClientRequest, Expected)> {
 fn forgeries() -> Vec<(&'static str, ClientRequest, Expected)> {
     let own = [
         ("x-forwarded-for", Some("127.0.0.1")),
+        ("x-real-ip", Some("127.0.0.1")),
         ("host", Some("h.x")),
         ("x-request-id", Some("aaaaaaaaaaaaaaaaaaaa")),
     ];
@@ -97,6 +103,7 @@ fn forgeries() -> Vec<(&'static str, ClientRequest, Expected)> {
     let lists = [
         ("x-forwarded-for", "9.9.9.9"),
         ("x-forwarded-for", "8.8.8.8"),
+        ("x-real-ip", "9.9.9.9"),
         ("x-forwarded-proto", "gopher"),
         ("x-forwarded-port", "1"),
         id,

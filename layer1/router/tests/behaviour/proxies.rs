@@ -54,37 +54,99 @@ async fn a_proxy_line_is_accepted_from_trusted_proxies_only() {
     assert_eq!(connection.ask(&format!("{line}{REQUEST}\r\n")).await.status, 400);
 }
 
-#[tokio::test]
-async fn headers_of_trusted_proxies_are_forwarded() {
+/// A router that trusts the test's address, with a route for `h` to a backend that returns the request's head.
+async fn behind_proxy() -> (Router, Backend) {
     let trusted = |config: &mut router::Config| {
         config.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
     };
     let router = Router::start_with(trusted).await;
     let backend = Backend::echo().await;
     router.route_to(http_route(1, "h", "web"), &[backend.addr]).await;
+    (router, backend)
+}
+
+#[tokio::test]
+async fn a_trusted_proxy_states_the_protocol_and_the_port() {
+    let (router, _backend) = behind_proxy().await;
     let own = router.http().port().to_string();
     for (lines, want) in [
-        ("", ("127.0.0.1", "http", own.as_str())),
-        (
-            "X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-For: 8.8.8.8\r\n",
-            ("9.9.9.9, 8.8.8.8, 127.0.0.1", "http", &own),
-        ),
-        ("X-Forwarded-Proto: https\r\n", ("127.0.0.1", "https", "443")),
-        ("X-Forwarded-Proto: https\r\nX-Forwarded-Port: 8443\r\n", ("127.0.0.1", "https", "8443")),
-        ("X-Forwarded-Proto: https, http\r\n", ("127.0.0.1", "https", "443")),
-        ("X-Forwarded-Proto: javascript\r\nX-Forwarded-Port: x\r\n", ("127.0.0.1", "http", &own)),
+        ("", ["http", own.as_str()]),
+        ("X-Forwarded-Proto: https\r\n", ["https", "443"]),
+        ("X-Forwarded-Proto: https\r\nX-Forwarded-Port: 8443\r\n", ["https", "8443"]),
+        ("X-Forwarded-Proto: https, http\r\n", ["https", "443"]),
+        ("X-Forwarded-Proto: javascript\r\nX-Forwarded-Port: x\r\n", ["http", &own]),
+        ("X-Forwarded-Port: 99999\r\n", ["http", &own]),
     ] {
         let head = forwarded(&router, "", lines).await;
-        let told = ["for", "proto", "port"]
-            .map(|name| head.header(&format!("x-forwarded-{name}")).unwrap());
-        assert_eq!((told[0].as_str(), told[1].as_str(), told[2].as_str()), want, "{lines}");
+        let told = ["x-forwarded-proto", "x-forwarded-port"].map(|name| head.header(name).unwrap());
+        assert_eq!(told, want, "{lines}");
     }
-    let lines =
-        "X-Forwarded-Host: shop.example\r\nForwarded: for=9.9.9.9\r\nX_Forwarded_Host: evil\r\n";
-    let head = forwarded(&router, "", lines).await;
-    assert_eq!(head.header("x-forwarded-host").unwrap(), "shop.example");
-    assert_eq!(head.header("forwarded").unwrap(), "for=9.9.9.9");
-    assert_eq!(head.header("x_forwarded_host"), None, "only one spelling can be meant");
+}
+
+#[tokio::test]
+async fn addresses_before_the_clients_are_removed() {
+    let (router, _backend) = behind_proxy().await;
+    for (lines, want) in [
+        ("", "127.0.0.1"),
+        ("X-Forwarded-For: 9.9.9.9, 8.8.8.8\r\n", "8.8.8.8, 127.0.0.1"),
+        (
+            "X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-For: 8.8.8.8, 127.0.0.2\r\n",
+            "8.8.8.8, 127.0.0.2, 127.0.0.1",
+        ),
+        ("X-Forwarded-For: 9.9.9.9\r\nX-Forwarded-For: é, 8.8.8.8\r\n", "8.8.8.8, 127.0.0.1"),
+        ("X-Forwarded-For: 9.9.9.9, unknown\r\nX-Real-IP: 9.9.9.9\r\n", "127.0.0.1"),
+        ("X-Forwarded-For: 8.8.8.8:4711\r\n", "8.8.8.8, 127.0.0.1"),
+        ("X-Forwarded-For: [2001:db8::1]:4711\r\n", "2001:db8::1, 127.0.0.1"),
+        ("X-Forwarded-For: 8.8.8.8\r\nX-Real-IP: 9.9.9.9\r\n", "8.8.8.8, 127.0.0.1"),
+        ("X-Real-IP: 8.8.8.8\r\n", "8.8.8.8, 127.0.0.1"),
+    ] {
+        let head = forwarded(&router, "", lines).await;
+        assert_eq!(head.header("x-forwarded-for").unwrap(), want, "{lines}");
+        assert_eq!(head.header("x-real-ip").as_deref(), want.split(',').next(), "{lines}");
+    }
+}
+
+#[tokio::test]
+async fn a_visitor_cannot_send_claims_through_a_trusted_proxy() {
+    let (router, _backend) = behind_proxy().await;
+    for (name, sent, want) in [
+        ("cf-connecting-ip", "8.8.8.8", Some("8.8.8.8")),
+        ("cloudfront-viewer-address", "8.8.8.8:4711", Some("8.8.8.8:4711")),
+        ("cloudfront-viewer-address", "9.9.9.9:4711", None),
+        ("true-client-ip", "9.9.9.9", Some("8.8.8.8")),
+        ("x-client-ip", "9.9.9.9, 8.8.8.8", Some("8.8.8.8")),
+        ("forwarded", "for=9.9.9.9;host=evil.example", Some("for=8.8.8.8;proto=http")),
+        ("x-forwarded-ssl", "on", None),
+        ("x-forwarded-scheme", "https", None),
+        ("x-forwarded-scheme", "http", Some("http")),
+        ("x-forwarded-prefix", "//evil.example", None),
+        ("x-forwarded-server", "evil.example", None),
+        ("x-original-url", "/admin", None),
+        ("x_forwarded_host", "h", None),
+        ("x-forwarded-user", "ada", Some("ada")),
+    ] {
+        let lines = format!("X-Forwarded-For: 8.8.8.8\r\n{name}: {sent}\r\n");
+        assert_eq!(forwarded(&router, "", &lines).await.header(name).as_deref(), want, "{lines}");
+    }
+}
+
+#[tokio::test]
+async fn a_forwarded_host_must_be_routed_to_the_same_service() {
+    let (router, _backend) = behind_proxy().await;
+    let routes = [(1, "h", "web"), (2, "shop.example", "web"), (3, "other.example", "other")];
+    router.serve(&routes.map(|(id, domain, service)| http_route(id, domain, service))).await;
+    for (sent, want) in [
+        ("h", Some("h")),
+        ("shop.example:8443", Some("shop.example:8443")),
+        ("shop.example, evil.example", Some("shop.example")),
+        ("evil.example, shop.example", None),
+        ("other.example", None),
+        ("shop.example:80@evil.example", None),
+        ("shop.example:80/evil", None),
+    ] {
+        let head = forwarded(&router, "", &format!("X-Forwarded-Host: {sent}\r\n")).await;
+        assert_eq!(head.header("x-forwarded-host").as_deref(), want, "{sent}");
+    }
 }
 
 #[tokio::test]

@@ -179,15 +179,14 @@ async fn only_domains_with_a_restricted_path_get_changed_requests() {
     router.sources.set_addrs("web", &[backend.addr]);
     router.serve(routes.as_flattened()).await;
     router.backends(1).await;
-    let headers =
-        format!("Host: HOST\r\nX-Original-URL: /a\r\nScript_Name: /x\r\n{}", credentials());
+    let headers = format!("Host: HOST\r\nScript_Name: /x\r\n{}", credentials());
     let request = ("http://HOST/x/../Admin?a", headers.as_str());
     for (host, line, are_kept) in
         [("h.x", "GET /x/../Admin?a ", false), ("open.x", "GET http://open.x/x/../Admin?a ", true)]
     {
         let received = fetch(router.http(), host, request).await;
         assert!(received.contains(line), "{received}");
-        for name in ["x-original-url", "script_name", "authorization"] {
+        for name in ["script_name", "authorization"] {
             assert_eq!(received.to_lowercase().contains(name), are_kept, "{name}: {received}");
         }
     }

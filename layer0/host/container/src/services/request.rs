@@ -41,7 +41,8 @@ pub(super) fn headers(check: &HealthCheck, addr: &str, style: Style) -> Vec<(Str
         headers.extend([
             ("User-Agent", "flynn-health-check".to_owned()),
             ("Accept", "*/*".to_owned()),
-            ("X-Forwarded-For", ip),
+            ("X-Forwarded-For", ip.clone()),
+            ("X-Real-IP", ip),
             ("X-Forwarded-Proto", "https".to_owned()),
             ("X-Forwarded-Port", "443".to_owned()),
             ("X-Request-Id", format!("health-check-{millis}")),
@@ -86,7 +87,12 @@ mod tests {
         assert!(text(&check, second).contains("Host: new.test\r\n"));
         assert_eq!(second.next(&check), Style::Plain);
         let routed = text(&check, Style::FIRST);
-        for line in ["Host: shop.test", "X-Forwarded-Proto: https", "X-Forwarded-For: 10.0.0.2"] {
+        for line in [
+            "Host: shop.test",
+            "X-Forwarded-Proto: https",
+            "X-Forwarded-For: 10.0.0.2",
+            "X-Real-IP: 10.0.0.2",
+        ] {
             assert!(routed.contains(&format!("\r\n{line}\r\n")), "{routed}");
         }
         assert!(routed.contains("port: 8443") && !routed.contains("Port: 443"), "{routed}");
