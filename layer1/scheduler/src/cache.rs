@@ -86,8 +86,8 @@ pub(crate) struct Cache {
     pub(crate) healers: BTreeMap<(FormationKey, ProcessName), Healer>,
     /// When the next unhealthy job is due to be restarted.
     pub(crate) next_restart: Option<Mono>,
-    /// Jobs that were removed by scaling down while they had requests. New jobs do not wait for their exit.
-    pub(crate) finishing: BTreeSet<JobId>,
+    /// The hosts whose stopping jobs reserve memory that a job of the latest plan waits for.
+    pub(crate) crowded_hosts: BTreeSet<HostId>,
     /// Formations that were active lately: their last scale request may still be pending.
     pub(crate) watched: BTreeSet<FormationKey>,
     /// Formations with jobs that the controller does not have, and since when. The time is `None` if the

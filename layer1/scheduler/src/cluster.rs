@@ -97,6 +97,20 @@ pub(crate) struct Traffic {
     pub(crate) is_incomplete: bool,
 }
 
+/// How long open requests may delay the stop of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DrainTimeouts {
+    pub(crate) requests: Duration,
+    /// Applies if the job has no other requests.
+    pub(crate) event_streams: Duration,
+}
+
+impl DrainTimeouts {
+    pub(crate) fn all(timeout: Duration) -> Self {
+        Self { requests: timeout, event_streams: timeout }
+    }
+}
+
 /// The result of a look-up of one formation.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Lookup {
@@ -195,7 +209,7 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         &self,
         host: &HostInfo,
         job: &JobId,
-        drain: Duration,
+        drain: DrainTimeouts,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
     /// Tells a host that this scheduler restarts unhealthy jobs, and gives it its restart token or takes it away.
     /// Returns whether the host supports restart policies.

@@ -17,8 +17,8 @@ use parking_lot::Mutex;
 use placement::{FormationKey, Reservation};
 
 use crate::cluster::{
-    Cluster, DurableState, HostInfo, Lookup, NotAdded, SavedHost, SavedOrder, Traffic, Unavailable,
-    VolumeCreation, complete_changes,
+    Cluster, DrainTimeouts, DurableState, HostInfo, Lookup, NotAdded, SavedHost, SavedOrder,
+    Traffic, Unavailable, VolumeCreation, complete_changes,
 };
 use crate::routers::Routers;
 
@@ -39,8 +39,6 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_STOPS: usize = 1024;
 /// Time for clients that resolve a service by DNS to notice the deregistration.
 const DEREGISTRATION_DELAY: Duration = Duration::from_millis(300);
-/// How often a waiting stop reads its limit again.
-const DRAIN_POLL: Duration = Duration::from_secs(1);
 
 /// Clients for controller, discoverd and hosts.
 #[derive(Debug)]
@@ -52,7 +50,7 @@ pub(crate) struct Live {
     hosts: Mutex<BTreeMap<String, HostClient>>,
     token: Mutex<FencingToken>,
     /// The jobs that are being stopped, and how long open requests may delay that.
-    stopping: Arc<Mutex<BTreeMap<JobId, Duration>>>,
+    stopping: Arc<Mutex<BTreeMap<JobId, DrainTimeouts>>>,
 }
 
 /// Whether this scheduler's records are accepted by the controller.
@@ -280,7 +278,12 @@ impl Cluster for Live {
 
     /// Requests end before the program does: the job is taken out of its services, the routers finish their
     /// requests, then it is stopped. This runs in a task of its own, once per job.
-    async fn stop(&self, host: &HostInfo, job: &JobId, drain: Duration) -> Result<(), Unavailable> {
+    async fn stop(
+        &self,
+        host: &HostInfo,
+        job: &JobId,
+        drain: DrainTimeouts,
+    ) -> Result<(), Unavailable> {
         let http = kit_http::Client::builder(&host.url).request_timeout(STOP_TIMEOUT).build();
         let client = HostClient::from_client(http.map_err(unavailable)?);
         let (stopping, job) = (self.stopping.clone(), job.clone());
@@ -296,13 +299,9 @@ impl Cluster for Live {
             match client.deregister_job(&job).await {
                 Ok(()) => {
                     tokio::time::sleep(DEREGISTRATION_DELAY).await;
-                    let started = tokio::time::Instant::now();
-                    while !routers.drained(&job, DRAIN_POLL).await {
-                        let limit = stopping.lock().get(&job).copied().unwrap_or_default();
-                        if started.elapsed() >= limit {
-                            tracing::info!(%job, "stopping a job that still has requests");
-                            break;
-                        }
+                    let timeouts = || stopping.lock().get(&job).copied().unwrap_or_default();
+                    if !routers.drain(&job, timeouts).await {
+                        tracing::info!(%job, "stopping a job that still has requests");
                     }
                 }
                 Err(error) => {

@@ -19,20 +19,24 @@ const PLATFORM_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// job 20 s of the 60 s for which routers hold requests.
 const VOLUME_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long open requests may delay the stop of a job: usually as long as its stop timeout.
+/// How long open requests may delay the stop of a job whose exit is awaited: usually as long as its stop timeout.
 pub(crate) fn drain_timeout(job: Option<&host_api::Job>) -> Duration {
     match job {
         Some(job) if is_of_platform(job) => PLATFORM_DRAIN_TIMEOUT,
         Some(job) => {
             let timeout = controller_api::effective_stop_timeout(job.config.stop_timeout);
-            let has_volume = job.config.volumes.iter().any(|volume| !volume.delete_on_stop);
-            match has_volume && timeout <= controller_api::DEFAULT_STOP_TIMEOUT {
+            match has_volume(job) && timeout <= controller_api::DEFAULT_STOP_TIMEOUT {
                 true => timeout.min(VOLUME_DRAIN_TIMEOUT),
                 false => timeout,
             }
         }
         None => controller_api::DEFAULT_STOP_TIMEOUT,
     }
+}
+
+/// Whether a job has a volume that outlives it.
+pub(crate) fn has_volume(job: &host_api::Job) -> bool {
+    job.config.volumes.iter().any(|volume| !volume.delete_on_stop)
 }
 
 /// The app and release of a host's job. One-off jobs have them too.

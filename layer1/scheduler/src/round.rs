@@ -3,6 +3,7 @@
 
 mod control_plane;
 mod databases;
+mod draining;
 mod healing;
 mod last_use;
 mod moves;
@@ -11,7 +12,6 @@ mod policies;
 mod reading;
 mod replicas;
 mod reporting;
-mod scaling_down;
 mod starting;
 mod successors;
 mod volumes;
@@ -106,15 +106,10 @@ impl<C: Cluster> Scheduler<C> {
         self.collect_vanished(&mut view);
         let mut snapshot = view.snapshot(&self.cache, wall);
         last_use::correct(&mut snapshot, &mounted, &self.cache);
-        self.detach_finishing_jobs(&view, &mut snapshot);
         moves::wait_for_sealed(&view.volumes, &mut snapshot, now);
         self.read_databases(&view, &mut snapshot, now, wall).await;
         self.has_starting_jobs = snapshot.jobs.iter().any(|job| is_starting(job, wall));
-        let mut plan = placement::plan(&snapshot, &self.policy, now);
-        if scaling_down::chooses_jobs(&plan, &snapshot) {
-            snapshot.load = self.read_load().await;
-            plan = placement::plan(&snapshot, &self.policy, now);
-        }
+        let plan = self.plan_with_requests(&view, &mut snapshot, now).await;
         // The controller may choose another host for new shared volumes, and then no event follows.
         self.has_starting_jobs |= plan.starts().any(|start| {
             let formation = snapshot.formations.get(&start.formation);
@@ -128,7 +123,6 @@ impl<C: Cluster> Scheduler<C> {
         for stop in plan.stops() {
             self.stop(&view, stop).await;
         }
-        self.note_finishing_jobs(&view, &snapshot, &plan);
         self.stop_restarted_jobs(&view).await;
         self.restart_unhealthy_jobs(&mut view, now).await;
         self.resend_stops(&view).await;
@@ -187,7 +181,7 @@ impl<C: Cluster> Scheduler<C> {
 
     pub(crate) async fn send_stop(&self, view: &View, host: &HostId, job: &JobId) {
         let Some(host) = self.cache.hosts.get(host) else { return };
-        let drain = self.drain_timeout(view, host, job);
+        let drain = self.drain_timeouts(view, host, job);
         if let Err(error) = self.cluster.stop(&host.info, job, drain).await {
             tracing::warn!(%job, %error, "cannot send the stop request, retrying");
         }

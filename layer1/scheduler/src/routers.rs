@@ -12,13 +12,17 @@ use kit_tasks::Tasks;
 use router_api::{Backend, Event, JobLoad};
 use tokio::sync::watch;
 
-use crate::cluster::Traffic;
+use crate::cluster::{DrainTimeouts, Traffic};
 
 /// The service in which every router registers its API.
 const SERVICE: &str = "router-api";
 const EVENTS: &str = "/events?types=backend-up,backend-down,backend-drained";
 /// A round waits this long for the load of jobs.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a drain reads its timeouts again.
+const DRAIN_POLL: Duration = Duration::from_secs(1);
+/// How often a long drain checks whether only event streams are left.
+const LOAD_POLL: Duration = Duration::from_secs(5);
 
 /// The backends that each router still uses, by the router's address.
 type Busy = BTreeMap<String, BTreeSet<Backend>>;
@@ -41,9 +45,44 @@ impl Routers {
         routers
     }
 
+    /// Waits for a job's requests within its timeouts, which may change meanwhile. Returns whether it is drained.
+    pub(crate) async fn drain(&self, job: &JobId, timeouts: impl Fn() -> DrainTimeouts) -> bool {
+        let started = tokio::time::Instant::now();
+        let mut next_check = Duration::ZERO;
+        while !self.drained(job, DRAIN_POLL).await {
+            let timeouts = timeouts();
+            let elapsed = started.elapsed();
+            if elapsed >= timeouts.requests {
+                return false;
+            }
+            if elapsed >= timeouts.event_streams.max(next_check) {
+                if !self.has_finite_requests(job).await {
+                    return false;
+                }
+                next_check = elapsed + LOAD_POLL;
+            }
+        }
+        true
+    }
+
+    /// Whether a job has requests other than event streams. A router that does not respond may have some.
+    async fn has_finite_requests(&self, job: &JobId) -> bool {
+        let id = job.to_string();
+        let addrs: Vec<String> = {
+            let busy = self.busy.borrow();
+            let using = busy
+                .iter()
+                .filter(|(_, backends)| backends.iter().any(|backend| backend.job_id == id));
+            using.map(|(addr, _)| addr.clone()).collect()
+        };
+        let loads = futures_util::future::join_all(addrs.into_iter().map(read_load)).await;
+        loads.contains(&None)
+            || loads.iter().flatten().flatten().any(|load| load.job_id == id && load.finite > 0)
+    }
+
     /// Waits until no router has a request for the job, for `at_most` this long. Returns whether it is
     /// drained.
-    pub(crate) async fn drained(&self, job: &JobId, at_most: Duration) -> bool {
+    async fn drained(&self, job: &JobId, at_most: Duration) -> bool {
         let mut busy = self.busy.subscribe();
         let id = job.to_string();
         let is_free = |busy: &Busy| !busy.values().flatten().any(|backend| backend.job_id == id);
@@ -175,10 +214,43 @@ mod tests {
     #[test]
     fn the_loads_of_all_routers_are_added_up() {
         let id = "host0-0f0e0d0c-1111-4222-8333-abcdefabcdef";
-        let load = |(open, age)| JobLoad { job_id: id.to_owned(), open, response_age_millis: age };
+        let load = |(open, age)| JobLoad {
+            job_id: id.to_owned(),
+            open,
+            finite: 0,
+            response_age_millis: age,
+        };
         let jobs = add_up([(2, Some(9000)), (1, Some(40)), (4, None)].map(load));
         let want = Activity { open: 7, response_age: Some(Duration::from_millis(40)) };
         assert_eq!(Vec::from_iter(jobs.into_values()), [want]);
+    }
+
+    #[tokio::test]
+    async fn only_requests_that_can_finish_get_the_long_timeout() {
+        let id = "host0-0f0e0d0c-1111-4222-8333-abcdefabcdef";
+        let job: JobId = id.parse().unwrap();
+        for finite in [0, 1] {
+            let routers = Routers { busy: Arc::new(watch::Sender::new(Busy::new())) };
+            let load =
+                JobLoad { job_id: id.to_owned(), open: 2, finite, response_age_millis: None };
+            let app = axum::Router::new().route("/load", axum::routing::get(axum::Json([load])));
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let addr = listener.local_addr().unwrap().to_string();
+            routers.note(&addr, Event::BackendUp(backend(id)));
+
+            // The requests finish at the second poll, if the drain lasts that long.
+            let polls = std::cell::Cell::new(0);
+            let timeouts = || {
+                if polls.replace(polls.get() + 1) == 1 {
+                    routers.note(&addr, Event::BackendDrained(backend(id)));
+                }
+                DrainTimeouts { requests: Duration::from_secs(300), event_streams: Duration::ZERO }
+            };
+            tokio::select! {
+                is_drained = routers.drain(&job, timeouts) => assert_eq!(is_drained, finite > 0),
+                result = axum::serve(listener, app).into_future() => panic!("{result:?}"),
+            }
+        }
     }
 
     #[tokio::test]

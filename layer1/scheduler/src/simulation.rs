@@ -5,6 +5,7 @@
 mod contention;
 mod daemon;
 mod data;
+mod draining;
 mod feeds;
 mod handle;
 mod healing;

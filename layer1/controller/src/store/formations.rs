@@ -19,6 +19,8 @@ const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, p
        AND new_release_id = formations.release_id AND finished_at IS NULL) AS restart_step, \
      EXISTS (SELECT 1 FROM deployments WHERE deployments.app_id = formations.app_id \
        AND finished_at IS NULL) AS deploying, \
+     (SELECT strategy FROM deployments WHERE deployments.app_id = formations.app_id \
+       AND finished_at IS NULL) AS deployment_strategy, \
      (SELECT jsonb_agg(uuid) FROM jobs WHERE jobs.release_id = formations.release_id AND state = 'stopping' \
        AND (EXISTS (SELECT 1 FROM deployments WHERE new_release_id = jobs.release_id \
            AND status = 'complete' AND restart -> 'jobs' ? uuid::text) \
@@ -202,8 +204,10 @@ async fn expand_all(db: &impl Db, found: &[Row]) -> Result<Vec<Partial>> {
         let app = apps.get(&key.0).ok_or(Error::NotFound)?;
         let has_jobs = formation.processes.iter().flatten().any(|(_, count)| *count > 0);
         let may_run = !(is_held && has_jobs && Hold::applies_to(app));
+        // A strategy from `app.json` is stored in the app only when its first deployment completes.
+        let strategy = rows::maybe(row, "deployment_strategy")?.or(app.strategy);
         let formation = ExpandedFormation {
-            app: Some(app.clone()),
+            app: Some(controller_api::App { strategy, ..app.clone() }),
             release: None,
             artifacts: Vec::new(),
             processes: formation.processes.filter(|_| may_run).unwrap_or_default(),

@@ -42,6 +42,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const DEBOUNCE: Duration = Duration::from_millis(20);
 /// How long a job may take to be reported as exited after it was killed.
 const STOP_MARGIN: Duration = Duration::from_secs(15);
+/// How long a step waits for the exit of a job that may be finishing requests. An idle one usually exits in this time.
+const IDLE_EXIT_WAIT: Duration = Duration::from_secs(5);
 /// How long the servers of a database may take to exchange their data before the next one is replaced.
 const CHAIN_WAIT: Duration = Duration::from_secs(180);
 /// How long a rollback waits for the old release's jobs before the new ones go, and for those to be stopped.
@@ -275,9 +277,10 @@ impl DeploymentView {
         else {
             return Ok(None);
         };
-        let seen =
+        let mut seen =
             observation::step(client, &self.app, &self.new, &request, &mut memory.ages).await?;
         self.update_stuck(worker, claim, client, &seen).await?;
+        seen.age = self.timed_age(&*client, memory, &request.id, &seen).await?;
         let requirements = StepRequirements {
             wanted: self.now.new.clone(),
             timeout: self.timeout(),
@@ -306,6 +309,27 @@ impl DeploymentView {
             self.report_once(claim, client, memory, &detail).await?;
         }
         Ok(Some(StepOutcome::Waiting))
+    }
+
+    /// The part of a step's age that counts toward its timeout. A new job without a host may be waiting for the memory
+    /// of an old one that is stopping, so the timeout begins when that has exited, or has had the time to.
+    async fn timed_age(
+        &self,
+        db: &impl GenericClient,
+        memory: &mut Memory,
+        request: &str,
+        seen: &StepObservation,
+    ) -> Result<Duration> {
+        let Some(old) = &self.old else { return Ok(seen.age) };
+        let lacks_host =
+            seen.jobs.iter().any(|job| job.phase == JobPhase::Pending && job.blocker.is_some());
+        if lacks_host
+            && observation::draining(db, &self.app, old, &self.now.old).await?
+                == DrainingJobs::Stopping
+        {
+            return Ok(seen.age.saturating_sub(stop_wait(old)));
+        }
+        Ok(memory.ages.of(format!("{request} without old jobs")))
     }
 
     /// A web process type with a service whose new jobs are up, unless a job of the step has exited.
@@ -374,8 +398,13 @@ impl DeploymentView {
         memory: &mut Memory,
     ) -> Result<StepStatus> {
         let Some(old) = &self.old else { return Ok(StepStatus::Succeeded) };
-        let draining = observation::draining(db, &self.app, old, &self.now.old).await?;
+        let mut draining = observation::draining(db, &self.app, old, &self.now.old).await?;
         let waited = memory.ages.of(format!("draining of {:?}", self.now.old));
+        if draining == DrainingJobs::Stopping && waited >= IDLE_EXIT_WAIT {
+            let mut awaited = self.now.old.clone();
+            awaited.retain(|name, _| !self.may_finish_requests(old, name));
+            draining = observation::draining(db, &self.app, old, &awaited).await?;
+        }
         let must_wait = draining == DrainingJobs::Running || !self.desired.with_data.is_empty();
         Ok(match draining {
             DrainingJobs::None => StepStatus::Succeeded,

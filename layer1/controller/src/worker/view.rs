@@ -148,6 +148,20 @@ impl DeploymentView {
         }
     }
 
+    /// Whether a stopped job of this process type may finish long requests beside its replacement. The scheduler
+    /// then gives it minutes, which no step waits for.
+    pub(super) fn may_finish_requests(&self, release: &Release, name: &str) -> bool {
+        let is_exclusive =
+            matches!(self.deployment.strategy, Some(Strategy::OneDownOneUp | Strategy::Sirenia));
+        let may_overlap = |process: &ProcessType| {
+            process.service_names().next().is_some()
+                && process.persistent_volumes().count() == 0
+                && !process.host_network
+                && !process.omni
+        };
+        !self.is_system_app && !is_exclusive && release.processes.get(name).is_some_and(may_overlap)
+    }
+
     /// The desired tags of a release's process types.
     pub(super) fn tags_of(&self, release: &Release) -> Option<ProcessTags> {
         let kept = self.deployment.tags.iter();

@@ -167,6 +167,45 @@ async fn jobs_that_outlast_their_restart_hold_back_no_others() {
 }
 
 #[tokio::test]
+async fn a_gradual_deployment_does_not_wait_for_a_job_that_finishes_its_requests() {
+    let platform = TestPlatform::start(r#"{"strategy":"one-by-one"}"#, 1).await;
+    let api = platform.server.api();
+    let deploy = async |release: &str| {
+        let mut events = platform.events().await;
+        platform.deploy(release).await;
+        assert_eq!(until_finished(&mut events).await.1.status, Some(DeploymentStatus::Complete));
+    };
+    let old = api.app_release("demo").await.unwrap();
+    // With this stop timeout, waiting for the job's exit would exceed the test's deadline.
+    let web = json!({"args": ["web"], "service": "demo-web", "stop_timeout": 900_000_000_000_u64});
+    let served =
+        json!({"app_id": platform.app, "artifacts": old.artifacts, "processes": {"web": web}});
+    deploy(&platform.server.post("/releases", &served.to_string()).await.field("id")).await;
+
+    let uuid = "0d000000-0000-4000-8000-000000000001".parse().ok();
+    let web = api.job("demo", "web").await.unwrap();
+    let stopping = Job { uuid, id: None, state: Some(JobState::Stopping), ..web };
+    api.put_job(&stopping).await.unwrap();
+
+    // A new job waits for the stopping one's memory, for longer than the deployment timeout.
+    platform.server.post("/apps/demo", r#"{"deploy_timeout":1}"#).await.ok();
+    let new = platform.new_release(&["web"]).await;
+    platform.scheduler.set_behaviour(&new, JobBehaviour::Hang);
+    let waiting = json!({"uuid": "0d000000-0000-4000-8000-000000000002", "app": platform.app, "release": new,
+        "type": "web", "state": "pending", "host_error": "no host has unreserved memory"});
+    api.put_job(&serde_json::from_value(waiting).unwrap()).await.unwrap();
+    let mut events = platform.events().await;
+    let id = platform.deploy(&new).await.parse().unwrap();
+    fixture::eventually("the step begins", async || platform.counts(&new).await["web"] == 1).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(api.deployment(&id).await.unwrap().finished_at, None);
+
+    api.put_job(&Job { state: Some(JobState::Down), ..stopping }).await.unwrap();
+    assert!(until_finished(&mut events).await.1.error.starts_with("timed out"));
+    platform.stop().await;
+}
+
+#[tokio::test]
 async fn a_restart_leaves_a_build_alone() {
     let platform = TestPlatform::start_without_worker("{}", 1).await;
     let api = platform.server.api();
@@ -185,7 +224,10 @@ async fn the_scheduler_learns_of_a_deployment_in_progress() {
     let path = format!("/apps/demo/formations/{}?expand=true", platform.old);
     assert!(platform.server.get(&path).await.ok()["deploying"].is_null());
     platform.server.api().restart("demo", "").await.unwrap();
-    assert_eq!(platform.server.get(&path).await.ok()["deploying"], true);
+    platform.server.post("/apps/demo", r#"{"strategy":"one-by-one"}"#).await.ok();
+    let formation = platform.server.get(&path).await.ok();
+    assert_eq!(formation["deploying"], true);
+    assert_eq!(formation["app"]["strategy"], "all-at-once", "the deployment's strategy applies");
     platform.stop().await;
 }
 

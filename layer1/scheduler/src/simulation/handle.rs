@@ -16,7 +16,8 @@ use tokio::sync::watch;
 
 use super::world::{AppState, CallOutcome, RELEASES, World};
 use crate::cluster::{
-    Cluster, DurableState, HostInfo, Lookup, NotAdded, Traffic, Unavailable, VolumeCreation,
+    Cluster, DrainTimeouts, DurableState, HostInfo, Lookup, NotAdded, Traffic, Unavailable,
+    VolumeCreation,
 };
 use crate::live;
 use crate::round::Scheduler;
@@ -345,8 +346,17 @@ impl Cluster for Simulated {
     async fn traffic(&self) -> Traffic {
         self.world().traffic.clone()
     }
-    async fn stop(&self, host: &HostInfo, job: &JobId, drain: Duration) -> Result<(), Unavailable> {
+    async fn stop(
+        &self,
+        host: &HostInfo,
+        job: &JobId,
+        drain: DrainTimeouts,
+    ) -> Result<(), Unavailable> {
         self.world().drains.insert(job.clone(), drain);
+        let has_requests = self.world().traffic.jobs.contains_key(job);
+        if has_requests && self.world().waits_for_requests {
+            return Ok(());
+        }
         if let Some(client) = self.served(&host.id) {
             return client.stop_job(job).await.map_err(|error| Unavailable(error.to_string()));
         }

@@ -11,6 +11,7 @@ use kit_ids::JobId;
 use super::SEEDS;
 use super::handle::Simulated;
 use super::world::World;
+use crate::cluster::DrainTimeouts;
 use crate::round::Scheduler;
 
 fn enable(formation: &mut ExpandedFormation) {
@@ -140,7 +141,10 @@ async fn scaling_down_removes_the_least_busy_job_and_waits_for_its_requests() {
         cluster.world().wanted = 2;
         cluster.round(&mut scheduler).await;
         let drains = Vec::from_iter(cluster.world().drains.clone());
-        assert_eq!(drains, [(ids[least_busy].clone(), Duration::from_secs(300))]);
+        assert_eq!(
+            drains,
+            [(ids[least_busy].clone(), DrainTimeouts::all(Duration::from_secs(300)))]
+        );
     }
 }
 
@@ -160,7 +164,10 @@ async fn scaling_up_does_not_wait_for_a_job_that_finishes_its_requests() {
     cluster.round(&mut scheduler).await;
     let world = cluster.world();
     assert_eq!(world.hosts.values().map(|host| host.jobs.len()).sum::<usize>(), 4);
-    assert_eq!(Vec::from_iter(world.drains.values().copied()), [Duration::from_secs(300)]);
+    assert_eq!(
+        Vec::from_iter(world.drains.values().copied()),
+        [DrainTimeouts::all(Duration::from_secs(300))]
+    );
 }
 
 #[tokio::test]

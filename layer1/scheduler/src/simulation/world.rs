@@ -163,7 +163,9 @@ pub(super) struct World {
     /// What the routers report.
     pub(super) traffic: crate::cluster::Traffic,
     /// The latest time that each stopped job got for its open requests.
-    pub(super) drains: BTreeMap<JobId, std::time::Duration>,
+    pub(super) drains: BTreeMap<JobId, crate::cluster::DrainTimeouts>,
+    /// Jobs that are told to stop keep running while the routers report requests for them.
+    pub(super) waits_for_requests: bool,
     pub(super) latest_token: u64,
     pub(super) at: u64,
     pub(super) most_alive: usize,
@@ -200,6 +202,7 @@ impl World {
             successors: 0,
             traffic: crate::cluster::Traffic::default(),
             drains: BTreeMap::new(),
+            waits_for_requests: false,
             restart_step: None,
             edit_formation: |_| {},
             asked: [1, 0],

@@ -116,7 +116,7 @@ impl View {
     }
 
     /// Whether a restart wants a replacement beside the job. The planner then treats it like a one-off job.
-    fn restart_replaces(&self, id: &JobId) -> bool {
+    pub(crate) fn restart_replaces(&self, id: &JobId) -> bool {
         self.restart_step(id).is_some_and(|(step, uuid)| step.replace.contains(uuid))
     }
 

@@ -11,7 +11,8 @@ use serde_json::json;
 
 const APP: &str = "restarted";
 const RATE: u32 = 200;
-/// A request that is still open long after its job's replacement is up. The job exits at once on SIGTERM.
+/// A request that is still open long after its job's replacement is up, and its stop timeout has passed. The job exits
+/// at once on SIGTERM.
 const SLOW: &str = "/slow/18000";
 
 /// The IDs of the running jobs, by name.
@@ -27,7 +28,8 @@ fn a_restart_under_load_fails_no_request() {
         let service = json!({"name": format!("{APP}-web"), "create": true});
         let port = json!({"port": 8080, "proto": "tcp", "service": service});
         let args = ["/bin/test-apps", "webapp"];
-        let types = json!({"web": {"args": args, "ports": [port]}, "worker": {"args": args}});
+        let web = json!({"args": args, "ports": [port], "stop_timeout": 2_000_000_000});
+        let types = json!({"web": web, "worker": {"args": args}});
         platform.app(APP, &types).await?;
         flynn(&["check", "set", "web", "--path", "/"])?;
         flynn(&["scale", "web=2", "worker=1"])?;

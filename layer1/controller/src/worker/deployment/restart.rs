@@ -15,7 +15,7 @@ use rollout::{
     StepRequirements, StepStatus, Strategy,
 };
 
-use super::{Memory, StepOutcome, responses, stop_wait};
+use super::{IDLE_EXIT_WAIT, Memory, StepOutcome, responses, stop_wait};
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::change::{Change, Op};
@@ -99,7 +99,9 @@ impl DeploymentView {
             }
             return finish::complete(self, claim, client).await;
         };
-        if strategy != Strategy::AllAtOnce && !old.is_empty() && waited < stop_wait(&self.new) {
+        let may_finish = |job: &&Job| self.may_finish_requests(&self.new, &job.process_type);
+        let limit = if old.iter().all(may_finish) { IDLE_EXIT_WAIT } else { stop_wait(&self.new) };
+        if strategy != Strategy::AllAtOnce && !old.is_empty() && waited < limit {
             return Ok(StepOutcome::Waiting);
         }
         self.store_batch(claim, client, &Batch { event, ..next }).await
