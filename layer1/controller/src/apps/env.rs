@@ -61,6 +61,7 @@ pub(crate) async fn patch(
     }
     variable_names::check(change.tx(), &id, &edit.release, &edit.base).await?;
     releases::resolve_references(&mut edit.release)?;
+    releases::port::reapply(&mut edit, &named);
     warnings.extend(releases::port::warning(&edit.base, &edit.release));
     let attached = store::resources::of_app(change.tx(), &id).await?;
     warnings.extend(managed_variables::warning(&edit.base, &edit.release, &attached));

@@ -310,7 +310,7 @@ async fn an_image_avoids_a_taken_service_and_follows_the_port_that_is_set() {
 }
 
 #[tokio::test]
-async fn a_running_image_follows_its_port_variable() {
+async fn a_running_app_follows_its_port_variable() {
     let cluster = start(|_| true).await;
     assert!(deploys(&cluster, image(&cluster, json!({"meta": {"image": "i"}})).await).await);
     let change = async |change: Value| {
@@ -324,7 +324,44 @@ async fn a_running_image_follows_its_port_variable() {
     assert_eq!(change(json!({"set": {"PORT": "http"}})).await, (8025, 1));
     assert_eq!(change(json!({"unset": ["PORT"]})).await, (8080, 0));
     assert!(deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
-    assert_eq!(change(json!({"set": {"PORT": "3000"}})).await, (8080, 1));
+    assert_eq!(change(json!({"set": {"PORT": "3000"}})).await, (3000, 0));
+    assert_eq!(change(json!({"processes": {"web": {"set": {"PORT": "80"}}}})).await, (80, 0));
+    assert_eq!(change(json!({"processes": {"web": {"unset": ["PORT"]}}})).await, (3000, 0));
+    assert_eq!(change(json!({"unset": ["PORT"]})).await, (8080, 0));
+}
+
+#[tokio::test]
+async fn a_kept_slug_starts_on_the_port_that_is_set() {
+    let cluster = start(|release| release.processes["web"].ports[0].port == 3000).await;
+    assert!(!deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
+    set(&cluster, "PORT", "3000").await;
+    assert!(succeeds(&cluster).await);
+    assert!(deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
+}
+
+#[tokio::test]
+async fn an_unused_port_variable_applies_only_when_it_is_set_again() {
+    let cluster = start(|_| true).await;
+    assert!(deploys(&cluster, slug(&cluster, "web", json!({})).await).await);
+    let mut unused = cluster.release("shop").await;
+    unused["id"] = Value::Null;
+    unused["env"] = json!({"PORT": "3000"});
+    let unused = json!({"id": cluster.post("/releases", &unused.to_string()).await.ok()["id"]});
+    cluster.post("/apps/shop/deploy", &unused.to_string()).await.ok();
+    let port = async || {
+        assert!(succeeds(&cluster).await);
+        cluster.api().app_release("shop").await.unwrap().processes["web"].ports[0].port
+    };
+    assert_eq!(port().await, 8080);
+
+    set(&cluster, "A", "1").await;
+    assert_eq!(port().await, 8080);
+    let previous = json!({"id": cluster.release("shop").await["id"]});
+    set(&cluster, "PORT", "3000").await;
+    assert_eq!(port().await, 3000);
+
+    cluster.post("/apps/shop/deploy", &previous.to_string()).await.ok();
+    assert_eq!(port().await, 8080, "a rollback restores the port");
 }
 
 #[tokio::test]

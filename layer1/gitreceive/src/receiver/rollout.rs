@@ -5,20 +5,15 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use controller_api::{
-    BuildDeployment, BuildStep, DeployRefusal as _, Deployment, NewBuildDeployment, Release,
-    Replacement, RouteSummary,
+    BuildDeployment, BuildStep, DeployRefusal as _, Deployment, FailureKind, NewBuildDeployment,
+    Release, Replacement, RouteSummary,
 };
 use kit_ids::{ArtifactId, DeploymentId, ReleaseId};
 use tokio::time::{Instant, timeout};
 
-use super::method::Method;
 use super::{Push, ReceiveError, StageContext, deploy, phase, reasons, release, unless};
 use crate::outage;
 use crate::terminal::Terminal;
-
-/// An app that a buildpack has built cannot select its port.
-const PORT_HINT: &str =
-    "change the server to listen on 0.0.0.0 and on the port in the variable PORT, then push again";
 
 /// How long other deployments of the app are waited for.
 const TIMEOUT: Duration = Duration::from_secs(1800);
@@ -286,9 +281,10 @@ async fn follow(
         }
         let is_web = failure.process_type == WEB || counts.keys().eq([WEB]);
         let (reason, failure) = deploy::explain(context, &made.release, failure, terminal).await;
-        if let Some(for_images) = registry_api::port_hint(&reason) {
-            let hint = if context.method == Method::Buildpack { PORT_HINT } else { for_images };
-            terminal.print_line(&format!("hint: {hint}")).await;
+        if let Some(failure) = &failure
+            && matches!(failure.kind, FailureKind::WrongPort | FailureKind::LoopbackOnly)
+        {
+            terminal.print_line(&format!("hint: {}", failure.hint)).await;
         }
         print_kept_hint(context, made, terminal).await;
         let text = match is_web && !counts.is_empty() {

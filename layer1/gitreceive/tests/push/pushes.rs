@@ -246,8 +246,7 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
     let said = rejected("hint: to deploy this code, push again").await;
     assert!(!said.contains("redeploy") && !said.contains("Last lines"), "{said}");
     plan(&|plan| plan.deploy_error = Some("web job failed to start: listens on [::]:3000"));
-    rejected("hint: change the server to listen on 0.0.0.0 and on the port in the variable PORT")
-        .await;
+    rejected("hint: to send requests to that port, run `flynn env set PORT=3000`").await;
     let env = json!({"FLYNN_STACK": "x"});
     world.controller.state().releases.push(json!({"id": RUNNER, "env": env}));
     rejected("ERROR: Unknown FLYNN_STACK: \"x\"").await;

@@ -14,7 +14,8 @@ use controller_api::{
 pub use self::declarations::route_service;
 pub use self::settings::record_overridden;
 use crate::{
-    BUILDER, META_DIGEST, META_IMAGE, META_SERVER, META_WEB_COMMAND, OLD_CLIENTS, WEB, main_type,
+    BUILDER, DEFAULT_PORT, META_DIGEST, META_IMAGE, META_SERVER, META_WEB_COMMAND, OLD_CLIENTS,
+    WEB, main_type,
 };
 
 /// Metadata of slugs: their process types, a comma list.
@@ -26,7 +27,6 @@ const META_OF_PROCFILE: &str = "git.process_types";
 /// Metadata that describes the commit of one build. Not every kind of source has all of it.
 const META_OF_COMMIT: [&str; 5] =
     ["git.commit", "git.author", "git.message", "git.subject", META_GIT_URL];
-const WEB_PORT: u16 = 8080;
 /// The error of a component whose controller does not deploy builds.
 pub const OLD_CONTROLLER: &str = "the controller is older than this component: finish the cluster's update with `flynn-host update`, then push again";
 
@@ -256,6 +256,7 @@ fn of_slug(app: &App, current: Option<&Release>, build: &BuildResult, slug: &Art
         ..Release::default()
     };
     add_variables(build, &mut release);
+    crate::apply_slug_port(current.unwrap_or(&Release::default()), &mut release);
     release
 }
 
@@ -295,7 +296,7 @@ fn served(app: &str, name: &str, mut process: ProcessType) -> ProcessType {
         let check = HealthCheck { kind: "tcp".to_owned(), ..HealthCheck::default() };
         let registered = Service { name: service.clone(), create: true, check: Some(check) };
         process.ports =
-            vec![Port { port: WEB_PORT, proto: "tcp".to_owned(), service: Some(registered) }];
+            vec![Port { port: DEFAULT_PORT, proto: "tcp".to_owned(), service: Some(registered) }];
         process.service = service;
     }
     process
@@ -356,6 +357,26 @@ mod tests {
         assert!(new["worker"].ports.is_empty() && new["worker"].service.is_empty());
         assert_eq!(new[BUILDER], limits);
         assert!(processes("demo", &slug(None), &BTreeMap::new()).is_empty());
+    }
+
+    #[test]
+    fn a_slug_gets_the_apps_port_unless_it_runs_on_another() {
+        let runner = "0f0e0d0c-1111-4222-8333-abcdefabcdef".parse().ok();
+        let build = BuildResult { runner, ..BuildResult::default() };
+        let slug = slug(Some("web,admin-web"));
+        let push =
+            |current: &Release| plan(&App::default(), Some(current), true, &build, &slug).0.release;
+        let ports = |release: &Release| {
+            ["web", "admin-web"].map(|name| release.processes[name].ports[0].port)
+        };
+        let env = BTreeMap::from([("PORT".to_owned(), "80".to_owned())]);
+
+        let first = push(&Release { env: env.clone(), ..Release::default() });
+        assert_eq!(ports(&first), [80, 8080]);
+        assert_eq!(ports(&push(&first)), [80, 8080]);
+
+        let with_unused_variable = Release { env, ..push(&Release::default()) };
+        assert_eq!(ports(&push(&with_unused_variable)), [8080, 8080]);
     }
 
     #[test]

@@ -16,7 +16,8 @@ use kit_artifact::ImageManifest;
 use kit_oci::{Digest, ImageFacts};
 
 pub use server::{
-    META_SERVER, apply_port, explain_server, first_counts, port_hint, reset_port, stated_port,
+    META_SERVER, apply_port, apply_slug_port, explain_server, first_counts, port_hint, reset_port,
+    reset_slug_port, stated_port,
 };
 pub use volumes::{explain_new_volumes, unmounted_volumes};
 
@@ -42,7 +43,7 @@ const SLUG_META: [&str; 3] = ["git", "git.", "slugrunner."];
 const IMAGE_CHECKS: [&str; 2] = [TCP, COMMAND];
 const TCP: &str = "tcp";
 const COMMAND: &str = "command";
-/// The port for images that expose none. The process receives it in PORT.
+/// The port for slugs, and for images that expose none. The process receives it in PORT.
 const DEFAULT_PORT: u16 = 8080;
 
 /// The release that runs `image`. It keeps the environment, limits and volumes of the current release. The app's first

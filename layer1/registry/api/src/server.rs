@@ -1,10 +1,10 @@
-//! Whether an image runs a server, and on which port.
+//! Whether an image runs a server, and on which port an image or a slug listens.
 
 use controller_api::{Artifact, ProcessCounts, ProcessType, Release};
 use kit_artifact::{DEFAULT_ENTRYPOINT, ImageManifest};
 use kit_oci::ImageFacts;
 
-use crate::{BUILDER, main_type, manifest};
+use crate::{BUILDER, DEFAULT_PORT, WEB, main_type, manifest};
 
 /// Metadata of releases: `true` or `false` if the user has said whether the image runs a server.
 pub const META_SERVER: &str = "image.server";
@@ -19,6 +19,28 @@ pub fn apply_port(release: &mut Release) {
     let main = main_type(&release.processes);
     if let Some(port) = release.processes.get_mut(main).and_then(|it| it.ports.first_mut()) {
         port.port = number;
+    }
+}
+
+/// Applies the app's PORT to the release of a new slug, which follows `old`. A running app keeps its port unless the
+/// build changes the variable, because other apps may connect to that port.
+pub fn apply_slug_port(old: &Release, release: &mut Release) {
+    let was_served = old.processes.get(WEB).is_some_and(|web| !web.service.is_empty());
+    let is_running = was_served && !old.artifacts.is_empty();
+    let keeps_port = is_running && stated_port(old) == stated_port(release);
+    if release.processes.contains_key(WEB) && !keeps_port {
+        apply_port(release);
+    }
+}
+
+/// Returns a slug's HTTP process type to the default port, unless its port in `old` did not come from PORT.
+pub fn reset_slug_port(old: &Release, release: &mut Release) {
+    let stated = stated_port(old).and_then(parse);
+    let main = main_type(&release.processes);
+    if let Some(port) = release.processes.get_mut(main).and_then(|main| main.ports.first_mut())
+        && stated.is_none_or(|number| number == port.port)
+    {
+        port.port = DEFAULT_PORT;
     }
 }
 

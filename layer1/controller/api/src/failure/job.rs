@@ -6,7 +6,7 @@ use host_api::{HOST_OUT_OF_MEMORY, WRONG_ADDRESS_PREFIX};
 use kit_diagnostics::crash_excerpt;
 
 use super::{Failure, FailureKind, error_line, is_out_of_memory_line};
-use crate::{META_IMAGE, Release, ResourceKind};
+use crate::{Release, ResourceKind};
 
 /// Job records have no field for the kind of exit. Hosts of all versions write this text into the reason.
 pub const OUT_OF_MEMORY: &str = "out of memory (limit ";
@@ -135,9 +135,10 @@ impl FailedJob<'_> {
             let hint = "make the server listen on 0.0.0.0 and on the port in the variable PORT";
             return Some(Failure::new(FailureKind::LoopbackOnly, summary, hint));
         }
-        let port = Some(address.port()).filter(|_| self.release.meta.contains_key(META_IMAGE));
+        // The app's `PORT` does not apply to its further HTTP process types.
+        let port = Some(address.port()).filter(|_| !self.process_type.ends_with("-web"));
         let hint = match port {
-            Some(port) => format!("set PORT={port} to send requests to that port"),
+            Some(port) => format!("to send requests to that port, run `flynn env set PORT={port}`"),
             None => "make the server listen on the port in the variable PORT".to_owned(),
         };
         Some(Failure { port, ..Failure::new(FailureKind::WrongPort, summary, hint) })

@@ -60,7 +60,7 @@ impl Kept {
         change: &mut Change<'_>,
         caller: &Caller,
         app: &App,
-        edited: Release,
+        mut edited: Release,
         author: &Author,
     ) -> Result<Edited> {
         let id = store::apps::id(app)?;
@@ -71,6 +71,8 @@ impl Kept {
         if !controller_api::references::unset_dangling(&mut config.clone()).is_empty() {
             config.env.clone_from(&edited.env);
         }
+        // The port belongs to the build, so it is moved only after the configuration was taken from the edit.
+        super::port::follow(change.tx(), app, &self.release, &mut edited).await?;
         let config = super::create_in(change, caller, &id, config, author).await?;
         let mut deployment =
             deployments::start(change, caller, app, &config, ProcessCounts::new()).await?;

@@ -47,3 +47,11 @@ fn the_image_s_default_command_replaces_an_earlier_one() {
     let release = promoted(current, json!({ "processes": { "web": {} } }));
     assert!(release.processes["web"].args.is_empty());
 }
+
+#[test]
+fn a_slug_listens_on_the_target_s_port() {
+    let web = json!({ "args": ["web"], "service": "staging-web", "ports": [{ "port": 8080 }] });
+    let source = json!({ "meta": { "slugrunner.stack": "s" }, "processes": { "web": web } });
+    let release = promoted(json!({ "env": { "PORT": "3000" } }), source);
+    assert_eq!(release.processes["web"].ports[0].port, 3000);
+}

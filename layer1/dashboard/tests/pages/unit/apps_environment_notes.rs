@@ -37,9 +37,9 @@ fn a_port_that_jobs_do_not_get_is_noticed() {
         of_port(&key("PORT"), &release, is_edited).map(|note| note.text)
     };
     assert_eq!(
-        note(json!({"git": "true"}), "3000", true).unwrap(),
-        "With buildpacks, Flynn chooses the port: web gets PORT=8080 instead of this value."
+        note(json!({"git": "true"}), "3000", false).unwrap(),
+        "The process type has its own port: web gets PORT=8080 instead of this value."
     );
     assert_eq!(note(json!({"git": "true"}), "8080", false), None);
-    assert_eq!(note(json!({"image": "nginx"}), "3000", true), None);
+    assert_eq!(note(json!({"git": "true"}), "3000", true), None);
 }

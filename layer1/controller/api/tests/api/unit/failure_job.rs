@@ -61,3 +61,16 @@ fn the_summary_is_the_apps_own_error() {
     let failure = diagnose("", 1, "Missing: A_KEY, HAS_IT, B_KEY\nA_KEY is required");
     assert_eq!(failure.variables, ["A_KEY", "B_KEY"]);
 }
+
+#[test]
+fn a_wrong_port_is_fixed_by_one_command() {
+    let reason = "listens on 0.0.0.0:3000; expected 0.0.0.0:8080";
+    let failure = diagnose(reason, 143, "");
+    assert_eq!(failure.port, Some(3000));
+    assert_eq!(failure.hint, "to send requests to that port, run `flynn env set PORT=3000`");
+
+    let release = &Release::default();
+    let other =
+        FailedJob { release, process_type: "admin-web", reason, exit_status: None, output: &[] };
+    assert_eq!(other.failure().port, None);
+}

@@ -50,6 +50,7 @@ pub fn release(app: &App, current: &Release, source: &Release, artifact: &Artifa
         ..Release::default()
     };
     add_build(&app.name, current, source, &[BUILDER], &mut release);
+    registry_api::apply_slug_port(current, &mut release);
     release
 }
 

@@ -40,10 +40,10 @@ pub fn of_value(key: &Key, value: &str, release: &Release) -> Vec<Note> {
     notes
 }
 
-/// Says so if a process gets another `PORT` than this variable. Deploying an edit of it changes the port of an image.
+/// Says so if a process gets another `PORT` than this variable. Deploying an edit of it changes the port.
 pub fn of_port(key: &Key, release: &Release, is_edited: bool) -> Option<Note> {
     let value = key.value_in(release).filter(|_| key.name == "PORT")?;
-    if is_edited && !release.is_slug() {
+    if is_edited {
         return None;
     }
     let mut types = release.processes.iter().filter(|(name, process)| match key.process.as_str() {
@@ -54,12 +54,9 @@ pub fn of_port(key: &Key, release: &Release, is_edited: bool) -> Option<Note> {
         let port = process.ports.first()?.port;
         (port != 0 && value.trim() != port.to_string()).then_some((name, port))
     })?;
-    let reason = if release.is_slug() {
-        "With buildpacks, Flynn chooses the port"
-    } else {
-        "The process type has its own port"
-    };
-    let text = format!("{reason}: {name} gets PORT={port} instead of this value.");
+    let text = format!(
+        "The process type has its own port: {name} gets PORT={port} instead of this value."
+    );
     // Viewers get empty values, which cannot be compared.
     (!value.is_empty()).then_some(Note { text, fix: None })
 }
