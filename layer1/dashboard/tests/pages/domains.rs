@@ -121,6 +121,9 @@ async fn a_certificate_is_uploaded_moved_and_removed() {
     const PAGE: &str = "/apps/shop/domains";
     let site = Site::start().await;
     site.cluster.app("shop").await;
+    // Each change would wait for a router to appear. This one says at once that it cannot confirm.
+    let router = fixture::serve(&site.cluster.tasks, axum::Router::new()).await.to_string();
+    site.cluster.discoverd.register("router-api", discoverd_api::Instance::new("http", &router));
     let release = json!({"processes": {"web": {"args": ["web"], "service": "next-web"}}});
     site.cluster.app_with("next", release, json!({"web": 1})).await;
     let admin = site.login("ada", "admin", On::Team("default")).await;
