@@ -1,6 +1,9 @@
 //! `flynn route add` waits for a certificate from a test CA, which validates the domain through the router. A client
 //! that trusts the CA then gets the app's page. A trusted certificate of the dashboard replaces the TLS pin.
 
+mod handover;
+mod pebble;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
