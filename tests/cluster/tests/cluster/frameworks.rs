@@ -29,7 +29,7 @@ fn python_frameworks_deploy() {
 }
 
 #[test]
-fn spring_boot_and_deno_deploy() {
+fn other_languages_deploy() {
     run_group("other");
 }
 
