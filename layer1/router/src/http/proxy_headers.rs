@@ -21,7 +21,7 @@ const X_REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 /// What a header claims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Claim {
-    /// The client's address.
+    /// The IP address of the client.
     Address,
     /// The client's address and port, without brackets around an IPv6 address.
     AddressAndPort,
