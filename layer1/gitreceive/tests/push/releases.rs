@@ -87,7 +87,8 @@ async fn a_build_job_gets_the_dates_of_the_current_slug() {
     let layer = |digit: &str| {
         let id = digit.repeat(64);
         world.blobs.put(&format!("/slugs/layers/{id}.squashfs"), Vec::new());
-        json!({"id": id, "hashes": {"sha512_256": id}, "meta": {"slugbuilder.date": format!("1:{digit}")}})
+        let meta = json!({"slugbuilder.date": format!("1:{digit}")});
+        json!({"id": id, "type": kit_artifact::LAYER_TYPE, "hashes": {"sha512_256": id}, "meta": meta})
     };
     world.controller.state().plan.layers = vec![layer("a")];
     world.controller.state().plan.dependencies = vec![layer("b")];
