@@ -64,6 +64,7 @@ mod released_state;
 mod responses;
 mod restarts;
 mod restore_problems;
+mod returning_visitors;
 mod scaling;
 mod second_developer;
 mod several_hosts;
