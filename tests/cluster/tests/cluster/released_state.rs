@@ -1,5 +1,7 @@
 //! The current programs open the state, backups and exports of earlier releases.
 
+mod of_5ead6789;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, ensure};
@@ -178,6 +180,8 @@ fn a_released_client_imports_the_exports_of_all_versions() {
         check_shop(&platform, "fourth", &READABLE).await?;
         import("fifth", &data("ee235db6/export.tar"))?;
         check_shop_data(&platform, "fifth").await?;
+        import("sixth", &data("5ead6789/export.tar"))?;
+        check_shop(&platform, "sixth", &of_5ead6789::VARIABLES).await?;
 
         let export = platform.home().join("current.tar");
         platform.flynn(&["-a", "fourth", "export", "--file", &export.to_string_lossy()])?;
@@ -298,11 +302,15 @@ async fn check_secrets_and_project(platform: &Platform) -> anyhow::Result<()> {
     check_project(platform).await
 }
 
-/// The compose project of 1e8f4147 and ee235db6.
+/// The compose project of 1e8f4147 and later releases, with both revisions.
 async fn check_project(platform: &Platform) -> anyhow::Result<()> {
     until_file(platform, "stack-web", "/etc/app.conf", "second revision\n").await?;
     platform.flynn(&["compose", "-p", "stack", "rollback", "--yes"])?;
-    until_file(platform, "stack-web", "/etc/app.conf", "first revision\n").await?;
+    check_project_data(platform, "first revision\n").await
+}
+
+async fn check_project_data(platform: &Platform, config: &str) -> anyhow::Result<()> {
+    until_file(platform, "stack-web", "/etc/app.conf", config).await?;
     until_file(platform, "stack-web", "/uploads/note", "from the project\n").await?;
     until_variables(platform, "stack-web", &["PASSWORD=project secret"]).await
 }
@@ -342,7 +350,7 @@ volumes: {uploads: {}}";
     Ok(())
 }
 
-/// The variables, rows and files of the app `shop` of 1e8f4147, or of a copy.
+/// The variables, rows and files of the app `shop` of 1e8f4147 or 5ead6789, or of a copy.
 async fn check_shop(platform: &Platform, app: &str, variables: &[&str]) -> anyhow::Result<()> {
     until_variables(platform, app, variables).await?;
     let numbers: Vec<_> = (1..=1000).map(|number| number.to_string()).collect();
@@ -400,7 +408,7 @@ async fn check_read_only_logins(platform: &Platform) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A file in a job of 1e8f4147's or ee235db6's apps, which serve their file systems. `app` may begin with
+/// A file in a job of the apps of 1e8f4147 and later releases, which serve their file systems. `app` may begin with
 /// `USER:PASSWORD@`.
 fn fetch_file(platform: &Platform, app: &str, path: &str) -> anyhow::Result<String> {
     platform.fetch(&format!("http://{app}.{DOMAIN}{path}"))
