@@ -182,8 +182,8 @@ impl DeploymentRequests {
         let [total, failed, incomplete] = [self.total, self.failed, self.incomplete].map(grouped);
         let problems = match (self.failed, self.incomplete) {
             (_, 0) => format!("{failed} failed"),
-            (0, _) => format!("{incomplete} got no complete response"),
-            (_, _) => format!("{failed} failed, {incomplete} more got no complete response"),
+            (0, _) => format!("{incomplete} aborted or still open"),
+            (_, _) => format!("{failed} failed, {incomplete} more aborted or still open"),
         };
         (self.total > 0).then(|| format!("{total} {noun} during the deployment, {problems}"))
     }

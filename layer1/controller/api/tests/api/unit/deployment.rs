@@ -10,7 +10,7 @@ fn requests_are_reported_unless_there_were_none() {
     assert_eq!(sentence(1, 1).unwrap(), "1 request during the deployment, 1 failed");
     assert_eq!(sentence(0, 0), None);
     let hung = |failed| DeploymentRequests { total: 9, failed, incomplete: 3 }.sentence();
-    assert_eq!(hung(0).unwrap(), "9 requests during the deployment, 3 got no complete response");
-    assert!(hung(2).unwrap().ends_with(", 2 failed, 3 more got no complete response"));
+    assert_eq!(hung(0).unwrap(), "9 requests during the deployment, 3 aborted or still open");
+    assert!(hung(2).unwrap().ends_with(", 2 failed, 3 more aborted or still open"));
     assert_eq!(grouped(1_002_003), "1,002,003");
 }
