@@ -158,7 +158,6 @@ impl Load {
     fn stop(self) -> anyhow::Result<()> {
         self.is_stopped.store(true, Ordering::Relaxed);
         let count = self.thread.join().map_err(|_| anyhow!("the load panicked"))??;
-        eprintln!("{count} handshakes and requests, none failed");
         ensure!(count > 0, "the load sent no request");
         Ok(())
     }
