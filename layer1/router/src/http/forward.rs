@@ -7,7 +7,8 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 
-use ::http::{HeaderMap, Method, Request, Response, Uri, Version};
+use ::http::header::{IF_MODIFIED_SINCE, LAST_MODIFIED};
+use ::http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, Version};
 use hyper::body::Incoming;
 
 use super::body::{Forwarded, ReplyBody};
@@ -45,10 +46,47 @@ pub(super) async fn serve(
     let protocol = request::protocol_of(incoming.headers());
     let token =
         if target.sticky { sticky::token_of(incoming.headers()).map(str::to_owned) } else { None };
-    let outgoing = Box::new((*incoming).map(|body| RequestBody::client(body, worker, peer)));
-    let (guard, sender, response) =
-        send(worker, target, token.as_deref(), (outgoing, protocol)).await?;
-    finish(worker, target, token.as_deref(), guard, sender, response)
+    let mut outgoing = Box::new((*incoming).map(|body| RequestBody::client(body, worker, peer)));
+    let mut revalidation = Revalidation::new(&outgoing);
+    loop {
+        let (guard, sender, response) =
+            send(worker, target, token.as_deref(), (outgoing, protocol)).await?;
+        let response = finish(worker, target, token.as_deref(), guard, sender, response)?;
+        match revalidation.take() {
+            Some(stale) if stale.is_of_another_version(&response) => {
+                outgoing = Box::new(stale.unconditional.request());
+            }
+            _ => return Ok(response),
+        }
+    }
+}
+
+/// A request that asks by date alone whether the client's copy is current.
+///
+/// Servers respond with 304 unless their file is newer than the copy. After a rollback it is older, so the client would keep
+/// the withdrawn version. If the 304 shows that the dates differ, the request is therefore repeated without its condition.
+/// nginx compares dates for equality too.
+struct Revalidation {
+    date: HeaderValue,
+    unconditional: RepeatableHead,
+}
+
+impl Revalidation {
+    fn new(request: &Request<RequestBody>) -> Option<Box<Self>> {
+        let date = request.headers().get(IF_MODIFIED_SINCE)?.clone();
+        if !request.method().is_safe() || !request.body().is_none() {
+            return None;
+        }
+
+        let mut unconditional = RepeatableHead::of(request);
+        unconditional.headers.remove(IF_MODIFIED_SINCE);
+        Some(Box::new(Self { date, unconditional }))
+    }
+
+    fn is_of_another_version(&self, response: &Response<ReplyBody>) -> bool {
+        response.status() == StatusCode::NOT_MODIFIED
+            && response.headers().get(LAST_MODIFIED).is_some_and(|date| *date != self.date)
+    }
 }
 
 type Sent = (RequestGuard, Sender, Response<Incoming>);
@@ -276,7 +314,7 @@ fn finish(
     sender: Sender,
     response: Response<Incoming>,
 ) -> Result<Response<ReplyBody>, GatewayError> {
-    if response.status() == ::http::StatusCode::SWITCHING_PROTOCOLS {
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         // Without a request for an upgrade the client could not interpret what follows.
         return Err(GatewayError::UnexpectedUpgrade(guard.backend.clone()));
     }

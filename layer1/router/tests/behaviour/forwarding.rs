@@ -394,3 +394,24 @@ async fn a_date_condition_is_removed_beside_a_tag() {
         assert_eq!(response.text().contains(date), has_date, "{response:?}");
     }
 }
+
+#[tokio::test]
+async fn a_copy_that_is_newer_than_the_backends_file_is_replaced() {
+    const FILE_DATE: &str = "Thu, 01 Jan 2026 00:00:00 GMT";
+    let router = Router::start().await;
+    let backend = Backend::answering(|head, _| match head.header("if-modified-since") {
+        Some(_) => format!("HTTP/1.1 304 Not Modified\r\nLast-Modified: {FILE_DATE}\r\n\r\n"),
+        None => ok("rolled back"),
+    })
+    .await;
+    router.route_to(http_route(1, "h", "web"), &[backend.addr]).await;
+
+    let mut connection = Connection::open(router.http()).await;
+    let request = |date| format!("GET / HTTP/1.1\r\nHost: h\r\nIf-Modified-Since: {date}\r\n\r\n");
+    let newer = connection.ask(&request("Fri, 02 Jan 2026 00:00:00 GMT")).await;
+    assert_eq!((newer.status, newer.text()), (200, "rolled back"));
+
+    connection.write(request(FILE_DATE).as_bytes()).await.unwrap();
+    let current = connection.read_head().await.unwrap();
+    assert_eq!(current.first_line(), "HTTP/1.1 304 Not Modified");
+}
