@@ -244,6 +244,13 @@ pub(super) async fn find_all(db: &impl Db, ids: &[&str]) -> Result<BTreeMap<Stri
     Ok(uncached::all(db, &query, &[&ids], read).await?.into_iter().collect())
 }
 
+/// Takes the lock that a later event of the app needs. Deployments lock the app before a release, so a change that locks
+/// a release and has events must call this first.
+pub(crate) async fn lock_for_events(change: &Change<'_>, app: &AppId) -> Result<()> {
+    let query = "SELECT 1 FROM apps WHERE id = $1::text::uuid FOR KEY SHARE";
+    execute(change.tx(), query, &[&app.as_str()]).await
+}
+
 /// Locks the app, so that deployments and scale requests of one app follow each other, and reads it again: it may
 /// have changed while the lock was awaited.
 pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Result<App> {

@@ -44,8 +44,7 @@ async fn a_release_that_is_taken_back_into_service_is_not_deleted_meanwhile() {
     let pool = platform.server.database.pool();
     let mut client = pool.client().await.unwrap();
     let deploying = client.transaction().await.unwrap();
-    let hold = format!("SELECT 1 FROM releases WHERE id = '{release}' FOR SHARE");
-    deploying.batch_execute(&hold).await.unwrap();
+    deploying.batch_execute("SELECT 1 FROM apps WHERE name = 'demo' FOR UPDATE").await.unwrap();
     let path = format!("/apps/demo/releases/{release}");
     let deletion = platform.server.delete(&path);
     let deployed = async {
@@ -55,6 +54,9 @@ async fn a_release_that_is_taken_back_into_service_is_not_deleted_meanwhile() {
         while watcher.query(waits, &[]).await.unwrap().is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+        // If the waiting deletion had locked the release, the two would deadlock.
+        let hold = format!("SELECT 1 FROM releases WHERE id = '{release}' FOR SHARE NOWAIT");
+        deploying.batch_execute(&hold).await.unwrap();
         let current = format!("UPDATE apps SET release_id = '{release}' WHERE name = 'demo'");
         deploying.batch_execute(&current).await.unwrap();
         deploying.commit().await.unwrap();

@@ -54,6 +54,7 @@ pub(crate) async fn collect(controller: Controller, Path(app): Path<String>) -> 
 pub(crate) async fn delete_from(client: &mut Client, app: &App, release: &Release) -> Result<()> {
     let (app_id, id) = (store::apps::id(app)?, release.id.clone().ok_or(Error::NotFound)?);
     let mut change = Change::begin(client).await?;
+    store::apps::lock_for_events(&change, &app_id).await?;
     store::releases::lock(&change, &id).await?;
     store::releases::refuse_used(&change, &id).await?;
     delete_formation(&mut change, &app_id, release).await?;
