@@ -55,6 +55,11 @@ async fn only_an_explicit_removal_drops_a_valid_upload() {
         assert_eq!(server.get(&path).await.json()["certificate"]["cert"], own["cert"], "{text}");
     }
 
+    let admin = add(&server, json!({ "path": "/admin" })).await;
+    let of_path = json!({ "path": "/admin", "settings": { "remove_certificate": true } });
+    let refused = update(&server, &admin, of_path).await;
+    assert!(refused.body.contains("update the route of the whole domain"), "{refused:?}");
+
     let removal = json!({ "settings": { "remove_certificate": true } });
     let removed = update(&server, &path, removal).await.ok();
     assert_eq!((&removed["certificate"], &removed["settings"]), (&Value::Null, &Value::Null));

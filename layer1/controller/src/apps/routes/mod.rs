@@ -378,6 +378,15 @@ async fn replace(
         refuse_orphans(change, stored).await?;
     }
 
+    if certificates::is_removed(&requested)
+        && !is_whole_domain(stored)
+        && stored.certificate.is_none()
+    {
+        return Err(Error::invalid(format!(
+            "cannot remove a certificate from {}: update the route of the whole domain instead",
+            label(stored)
+        )));
+    }
     route.certificate = certificates::upload_after_update(change, stored, &route).await?;
     // A new upload cancels the replacement of the previous one.
     let is_kept = certificates::is_same(&route, stored);
