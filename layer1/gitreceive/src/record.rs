@@ -67,6 +67,7 @@ pub(crate) async fn settle(controller: &Client, app: &AppId, git: &Git) -> Resul
         match is_deployed(controller, app, &record).await? {
             Some(known) => break known,
             None if record.age() > REMEMBERED => break true,
+            None if predates_app(controller, app, &record).await? => break true,
             None if record.age().max(looked_since.elapsed()) > BEGINS_WITHIN => break false,
             None => tokio::time::sleep(POLL_INTERVAL).await,
         }
@@ -77,6 +78,18 @@ pub(crate) async fn settle(controller: &Client, app: &AppId, git: &Git) -> Resul
     tracing::debug!(%app, slug = %record.slug, "the last push was not deployed: reverting its refs");
     take_back(git, &record.updates).await?;
     std::fs::remove_file(path(git)).map_err(SettleError::Disk)
+}
+
+/// Whether the push went to the app from which this one was restored. That app's deployments are not restored.
+async fn predates_app(
+    controller: &Client,
+    app: &AppId,
+    record: &Record,
+) -> Result<bool, ClientError> {
+    let created_at = controller.app(app.as_str()).await?.created_at;
+    // The record has only whole seconds.
+    let latest = record.time + Duration::from_secs(1);
+    Ok(created_at.is_some_and(|created_at| latest <= SystemTime::from(created_at.0)))
 }
 
 /// Why it is not known what a repository holds.

@@ -61,6 +61,7 @@ pub(crate) struct Inner {
     /// The team that owns the app.
     pub(crate) team: &'static str,
     pub(crate) app_meta: Value,
+    pub(crate) app_created_at: Option<&'static str>,
     /// The current release of the app `parent`.
     pub(crate) parent_release: Option<Value>,
     /// Requests for release commands.
@@ -219,8 +220,12 @@ async fn app(State(controller): World, Path(app): Path<String>) -> Response {
     let release = controller.state().releases.last().map(|release| release["id"].clone());
     let team = controller.state().team;
     let meta = controller.state().app_meta.clone();
-    Json(json!({"id": APP, "name": NAME, "team": team, "meta": meta, "release": release, "deploy_timeout": 30}))
-        .into_response()
+    let created_at = controller.state().app_created_at;
+    let app = json!({
+        "id": APP, "name": NAME, "team": team, "meta": meta, "release": release, "deploy_timeout": 30,
+        "created_at": created_at,
+    });
+    Json(app).into_response()
 }
 
 async fn resources(State(controller): World) -> Response {

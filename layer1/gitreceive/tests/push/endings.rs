@@ -120,6 +120,18 @@ async fn what_cannot_be_stored_is_not_deployed_and_can_be_pushed_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restored_app_keeps_the_last_push_of_its_original() {
+    let (world, work) = World::with_repository().await;
+    work.push_ok(&world.url(), &["master"]).await;
+    world.controller.state().releases.clear();
+    world.controller.state().app_created_at = Some("2200-01-01T00:00:00Z");
+
+    let refs = work.git(&["ls-remote", &world.url()]).await;
+    assert!(refs.contains("refs/heads/master"), "{refs}");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_push_that_is_too_large_is_refused() {
     let world =
         World::start_with(&[], |config| config.limits.body = kit_units::Bytes::kib(64)).await;
