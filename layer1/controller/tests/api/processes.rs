@@ -196,6 +196,9 @@ async fn a_gradual_deployment_does_not_wait_for_a_job_that_finishes_its_requests
     api.put_job(&serde_json::from_value(waiting).unwrap()).await.unwrap();
     let mut events = platform.events().await;
     let id = platform.deploy(&new).await.parse().unwrap();
+    let formation = format!("/apps/demo/formations/{new}");
+    let has_formation = async || platform.server.get(&formation).await.status == 200;
+    fixture::eventually("the worker creates the formation", has_formation).await;
     fixture::eventually("the step begins", async || platform.counts(&new).await["web"] == 1).await;
     tokio::time::sleep(Duration::from_secs(3)).await;
     assert_eq!(api.deployment(&id).await.unwrap().finished_at, None);
