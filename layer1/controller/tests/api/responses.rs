@@ -203,7 +203,14 @@ async fn broken_releases_fail(way: Way) {
     assert_eq!(jobs.len(), 1);
     for (behaviour, cause) in BREAKS {
         shop.next_release(WORKS, behaviour).await;
-        let error = shop.without_waiting(shop.deploy(way, "web")).await.unwrap_err();
+        let deployment = shop.deploy(way, "web");
+        // A job that crashes later also refuses the probe, which must not end the wait before the crash.
+        let result = if matches!(behaviour, Serve(_)) {
+            shop.without_waiting(deployment).await
+        } else {
+            deployment.await
+        };
+        let error = result.unwrap_err();
         assert!(error.contains(cause), "{behaviour:?}: {error}");
         assert_eq!(shop.current().await, release, "{behaviour:?}");
         eventually("only the old job is up", async || shop.serving().await == jobs).await;
