@@ -71,7 +71,7 @@ fn name_objects(app: &str, team: &str) -> Objects {
         ("user", format!("{app}-user@example.com")),
         ("member", format!("{team}-member@example.com")),
         ("server", format!("postgres-{}", uuid())),
-        ("event", "987654321".to_owned()),
+        ("event", "987654321098765".to_owned()),
     ]);
     let with_ids = "link github schedule run artifact build release old_release deployment volume route resource source operation composing token invitation channel drain";
     objects.extend(with_ids.split(' ').map(|name| (name, uuid())));
@@ -109,8 +109,8 @@ impl World {
             config.component_keys = kit_auth::Keys::parse("SECRET-component");
         })
         .await;
-        // Long IDs can be found in texts.
-        server.sql("SELECT setval('events_id_seq', 7654000)").await;
+        // Responses are searched for event IDs. Seven digits occur by chance among the hashes of the audit log.
+        server.sql("SELECT setval('events_id_seq', 765432109876000)").await;
         for (name, addr) in [("postgres", cluster.api), ("broken", cluster.database)] {
             let url = format!("http://user:{PROVIDER_PASSWORD}@{addr}/db?key={PROVIDER_PASSWORD}");
             server.post("/providers", &json!({"name": name, "url": url}).to_string()).await.json();
