@@ -22,6 +22,8 @@ step_rows=()
 # What the platform runs and what makes its images, but no tests and benchmarks. Always build this selection as a whole:
 # cargo compiles shared dependencies again when another selection needs other features of them.
 platform=(-p flynn -p flynn-host -p flynn-init -p flynn-core -p flynn-component -p flynn-runner -p sdutil -p harness)
+# The same programs for development_cargo. With the whole workspace selected, their crates have the features that the tests need.
+development_platform=(--workspace --bin={flynn,flynn-{host,init,core,component,runner,dev},sdutil})
 
 # yes: a step runs in its own shell and ends at the first command that fails.
 step_strict=no
@@ -41,8 +43,8 @@ step() {
   step_rows+=("$(printf '%-28s %6d s of %5d s%s' "$name" $((end - begin)) "$budget" \
     "$([ $((end - begin)) -gt "$budget" ] && printf '  over budget')")")
   if [ "$status" -ne 0 ]; then
-    printf 'ERROR: step "%s" failed with status %d\n' "$name" "$status" >&2
     step_table
+    printf 'ERROR: step "%s" failed with status %d\n' "$name" "$status" >&2
     exit "$status"
   fi
 }
@@ -96,6 +98,23 @@ need_rust() {
     printf 'ERROR: cargo is not on PATH: install Rust 1.95 or newer (rustup.rs), then run %s again\n' "$0" >&2
     exit 1
   fi
+}
+
+# Cargo compares only modification times, so it could take the build of another checkout for this one's.
+discard_other_build() {
+  local checkout stamp=$CARGO_TARGET_DIR/tested-checkout
+  checkout=$(pwd -P)
+  if [ -e "$stamp" ] && [ "$(cat "$stamp")" != "$checkout" ]; then cargo clean -q --workspace --target "$native_target" || return; fi
+  mkdir -p "$CARGO_TARGET_DIR" && echo "$checkout" >"$stamp"
+}
+
+# Runs cargo as script/test does, which then reuses the build. The clippy of a later Rust version is left out, because its new
+# lints could fail the build. Usage: development_cargo CARGO_COMMAND [ARGUMENT]…
+development_cargo() {
+  local clippy=
+  [[ $(clippy-driver --version 2>/dev/null) != "clippy 0.$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml) "* ]] ||
+    clippy=$(command -v clippy-driver)
+  discard_other_build && RUSTC_WORKSPACE_WRAPPER=$clippy cargo "$@"
 }
 
 # Runs cargo as for a release, whose programs contain no path of this machine. The date is constant, because a new one would

@@ -23,6 +23,8 @@ use crate::sweep;
 
 /// A directory that all tests of a run can use, and that is removed afterwards.
 pub const SHARED_ENV: &str = "FLYNN_TEST_SHARED";
+/// The file beside the logs with which `script/test` ends its output, after it has added the failed lints.
+const FAILURES: &str = "failures.txt";
 
 // A doc comment would replace the help text of the command.
 #[derive(Debug, Args)]
@@ -77,11 +79,11 @@ pub fn run(logs: &Path, options: &Options) -> anyhow::Result<ExitCode> {
         (test, outcome)
     });
     sweep::run_of(&shared, &format!("{}{}", sweep::CGROUP_PREFIX, std::process::id()))?;
-    Ok(report(&logs, &outcomes))
+    report(&logs, &outcomes)
 }
 
-/// Prints the end of each failed test's output, what was not tested, and the totals.
-fn report(logs: &Logs, outcomes: &[(Test, Outcome)]) -> ExitCode {
+/// Prints the end of each failed test's output, what was not tested, and the totals. Lists the failures in [`FAILURES`].
+fn report(logs: &Logs, outcomes: &[(Test, Outcome)]) -> anyhow::Result<ExitCode> {
     let failed: Vec<_> = outcomes.iter().filter(|(_, outcome)| outcome.failure.is_some()).collect();
     for (test, _) in &failed {
         print(&format!("\n---- {} ----\n{}", test.name, logs.excerpt(&test.name)));
@@ -94,7 +96,12 @@ fn report(logs: &Logs, outcomes: &[(Test, Outcome)]) -> ExitCode {
     print(&format!("{} CPU seconds", sum(|outcome| outcome.cpu_seconds.unwrap_or(0))));
     let (passed, failures) = (sum(|outcome| outcome.passed), sum(Outcome::failures));
     print(&format!("{passed} passed, {failures} failed, {} skipped", omissions.len()));
-    if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+
+    let list = failed.iter().map(|(test, outcome)| logs.describe_failure(&test.name, outcome));
+    let path = logs.directory().join(FAILURES);
+    std::fs::write(&path, String::from_iter(list))
+        .with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// Writes the cost of every test with a passed result to the repository. Other tests keep their recorded cost.

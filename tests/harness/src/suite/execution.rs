@@ -65,6 +65,13 @@ impl Logs {
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
+    /// What failed and where its output is, as the last lines of a run show it.
+    pub(super) fn describe_failure(&self, name: &str, outcome: &Outcome) -> String {
+        let tests = outcome.failed_tests.iter().map(|test| format!("  test: {test}\n"));
+        let log = self.path(name, "log");
+        format!("{}\n{}  log: {}\n", outcome.line(name), String::from_iter(tests), log.display())
+    }
+
     /// The output from the first panic on, or else its end.
     pub(super) fn excerpt(&self, name: &str) -> String {
         let output = self.output(name);
@@ -82,6 +89,7 @@ pub(super) struct Outcome {
     pub(super) failure: Option<String>,
     pub(super) passed: u32,
     failed: u32,
+    failed_tests: Vec<String>,
     /// The lines in which tests report what they left out.
     pub(super) omissions: Vec<String>,
     pub(super) cpu_seconds: Option<u32>,
@@ -98,7 +106,8 @@ impl Outcome {
         };
         let omissions = output.lines().filter_map(omission).map(str::to_owned).collect();
         let (passed, failed) = (count(" passed;").unwrap_or(0), count(" failed;").unwrap_or(0));
-        let outcome = Self { passed, failed, omissions, ..Self::default() };
+        let failed_tests = if failed == 0 { Vec::new() } else { failed_tests(output) };
+        let outcome = Self { passed, failed, failed_tests, omissions, ..Self::default() };
         let failure = if !status.success() {
             Some(status.to_string())
         } else if result.is_none() {
@@ -129,6 +138,12 @@ impl Outcome {
             Some(cause) => format!("FAILED {times}  {name}: {cause}"),
         }
     }
+}
+
+/// The names that libtest lists before its result. The line that ends a test is no use, because output can interrupt it.
+fn failed_tests(output: &str) -> Vec<String> {
+    let list = output.rsplit_once("\nfailures:\n").map_or("", |(_, list)| list);
+    list.lines().map_while(|line| line.strip_prefix("    ")).map(str::to_owned).collect()
 }
 
 /// The report of a skipped test in this line. It can follow the unfinished line in which the harness names a test.
@@ -210,6 +225,20 @@ mod tests {
         for line in ["unsupported: no IPv6\n", "drill: skipped: redis\n"] {
             assert!(!fails(&(line.to_owned() + &result(1)), false, true), "{line}");
         }
+    }
+
+    #[test]
+    fn a_failure_is_described_with_its_tests_and_its_log() {
+        let output = "test a::one ... FAILED\ntest two ... some output\nFAILED\n\nfailures:\n\n\
+            ---- a::one stdout ----\n    an indented message\n\nfailures:\n    a::one\n    two\n\n\
+            test result: FAILED. 5 passed; 2 failed; 0 ignored\n";
+        let outcome = Outcome::judge(ExitStatus::from_raw(101 << 8), output, false, false);
+
+        assert_eq!(
+            Logs("/logs".into()).describe_failure("cli/flynn", &outcome),
+            "FAILED    0 s    ? CPU s  cli/flynn: exit status: 101\n  test: a::one\n  test: two\n  \
+             log: /logs/cli.flynn.log\n"
+        );
     }
 
     #[test]
