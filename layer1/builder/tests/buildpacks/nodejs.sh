@@ -391,6 +391,13 @@ test_unknown_install_scripts_are_found_in_every_layout() {
   contains "$(reuse installed)" "the project's files: @prisma/client, a, b, c, d"
 }
 
+test_firebase_is_not_reused_if_it_reads_its_configuration_from_a_file() {
+  put node_modules/@firebase/util/package.json '{"name": "@firebase/util", "scripts": {"postinstall": "node postinstall.js"}}'
+  same "$(reuse installed)" ''
+  same "$(FIREBASE_WEBAPP_CONFIG='{"appId": "1"}' reuse installed)" ''
+  contains "$(FIREBASE_WEBAPP_CONFIG=/app/firebase-web.json reuse installed)" "the project's files: @firebase/util"
+}
+
 test_an_install_that_lacks_a_binary_for_this_platform_is_not_reused() {
   local cpu=x64
   [ "$(/usr/bin/uname -m)" = x86_64 ] || cpu=arm64

@@ -24,6 +24,13 @@ start() {
 
 placeholder() { put "$1" 'def main():' '    print("Hello")' 'if __name__ == "__main__":' '    main()'; }
 
+test_an_archive_of_a_pdm_lock_is_downloaded_again() {
+  local install='. "$here/lib/dependencies.sh"; dependency_key=key; create_venv() { :; }; record_if_pinned() { :; }
+    run_tool() { echo "$EXPORTED" >"$TMPDIR/requirements.txt"; }; uv() { echo "$*"; }; install_third_party pdm.lock'
+  lacks "$(EXPORTED='a==1' in_python "$install")" --refresh
+  contains "$(EXPORTED='a @ https://example.test/a.zip' in_python "$install")" --refresh
+}
+
 test_apps_are_found_by_kind() {
   while IFS='|' read -r file code want; do
     rm -rf ./*

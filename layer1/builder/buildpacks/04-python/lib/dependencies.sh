@@ -106,6 +106,8 @@ install_third_party() {
       [ "$1" = Pipfile ] || record_if_pinned "$TMPDIR/requirements.txt" ;;
     pdm.lock)
       PDM_CHECK_UPDATE=false run_tool pdm export --prod --no-hashes --output "$TMPDIR/requirements.txt"
+      # Without the hashes, uv cannot tell that its cached copy of an archive is outdated.
+      if [ -n "$dependency_key" ] && grep -q ' @ http' "$TMPDIR/requirements.txt"; then install+=(--refresh); fi
       "${install[@]}" -r - <"$TMPDIR/requirements.txt"
       record_if_pinned "$TMPDIR/requirements.txt" ;;
     requirements.txt)

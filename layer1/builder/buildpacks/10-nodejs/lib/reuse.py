@@ -259,6 +259,13 @@ def installed_packages(modules: Path) -> Iterator[Path]:
     yield from modules.glob(".store/*/package")
 
 
+def is_self_contained(name: str) -> bool:
+    # Firebase takes its configuration from a file, unless the variable has the JSON itself.
+    if name == "@firebase/util" and not (os.environ.get("FIREBASE_WEBAPP_CONFIG") or "{").startswith("{"):
+        return False
+    return bool(SELF_CONTAINED.fullmatch(name))
+
+
 def check_installed() -> str:
     roots = list(Path().glob(".yarn/unplugged/*/node_modules"))
     for directory, children, _ in os.walk("."):
@@ -276,7 +283,7 @@ def check_installed() -> str:
             optional.update(filter(PLATFORM_PACKAGE.fullmatch, wanted))
         scripts = scripts_of(package / "package.json", manifest, INSTALL_SCRIPTS).values()
         commands = [command.strip() for script in scripts for command in re.split(r"\|\||&&", script)]
-        if not SELF_CONTAINED.fullmatch(name) and not all(map(NATIVE_BUILD.fullmatch, commands)):
+        if not is_self_contained(name) and not all(map(NATIVE_BUILD.fullmatch, commands)):
             names.add(name)
     if names:
         return f"the install scripts of these packages may depend on the project's files: {', '.join(sorted(names))}"
