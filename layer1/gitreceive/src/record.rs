@@ -67,7 +67,9 @@ pub(crate) async fn settle(controller: &Client, app: &AppId, git: &Git) -> Resul
         match is_deployed(controller, app, &record).await? {
             Some(known) => break known,
             None if record.age() > REMEMBERED => break true,
-            None if predates_app(controller, app, &record).await? => break true,
+            None if predates_app(controller, app, &record).await? => {
+                break !runs_another_commit(controller, app, &record).await?;
+            }
             None if record.age().max(looked_since.elapsed()) > BEGINS_WITHIN => break false,
             None => tokio::time::sleep(POLL_INTERVAL).await,
         }
@@ -90,6 +92,21 @@ async fn predates_app(
     // The record has only whole seconds.
     let latest = record.time + Duration::from_secs(1);
     Ok(created_at.is_some_and(|created_at| latest <= SystemTime::from(created_at.0)))
+}
+
+/// Whether the current release names a commit that the push did not bring.
+async fn runs_another_commit(
+    controller: &Client,
+    app: &AppId,
+    record: &Record,
+) -> Result<bool, ClientError> {
+    let release = match controller.app_release(app.as_str()).await {
+        Ok(release) => release,
+        Err(error) if error.is_not_found() => return Ok(false),
+        Err(error) => return Err(error),
+    };
+    let commit = release.meta.get("git.commit");
+    Ok(commit.is_some_and(|commit| record.updates.iter().all(|update| update.new != *commit)))
 }
 
 /// Why it is not known what a repository holds.

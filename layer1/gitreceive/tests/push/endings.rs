@@ -132,6 +132,28 @@ async fn a_restored_app_keeps_the_last_push_of_its_original() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_restored_app_keeps_the_last_push_only_if_it_runs_that_commit() {
+    for runs_last_push in [true, false] {
+        let (world, work) = World::with_repository().await;
+        work.push_ok(&world.url(), &["master"]).await;
+        let first = work.git(&["rev-parse", "HEAD"]).await;
+        let second = work.commit("two").await;
+        work.push_ok(&world.url(), &["master"]).await;
+        let running = if runs_last_push { second } else { first };
+        {
+            let mut state = world.controller.state();
+            state.releases.truncate(1);
+            state.releases[0]["meta"]["git.commit"] = running.as_str().into();
+            state.app_created_at = Some("2200-01-01T00:00:00Z");
+        }
+
+        let refs = work.git(&["ls-remote", &world.url()]).await;
+        assert!(refs.contains(&format!("{running}\trefs/heads/master")), "{refs}");
+        world.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_push_that_is_too_large_is_refused() {
     let world =
         World::start_with(&[], |config| config.limits.body = kit_units::Bytes::kib(64)).await;
