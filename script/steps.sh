@@ -100,22 +100,30 @@ need_rust() {
   fi
 }
 
+# Keeps other builds from replacing the programs of running tests. The lock ends with the shell.
+lock_target_dir() {
+  mkdir -p "$CARGO_TARGET_DIR"
+  exec 9>"$CARGO_TARGET_DIR/test.lock"
+  flock --nonblock 9 || { printf 'ERROR: another run is using %s: wait until it has finished\n' "$CARGO_TARGET_DIR" >&2; exit 1; }
+}
+
 # Cargo compares only modification times, so it could take the build of another checkout for this one's.
 discard_other_build() {
   local checkout stamp=$CARGO_TARGET_DIR/tested-checkout
   checkout=$(pwd -P)
   if [ -e "$stamp" ] && [ "$(cat "$stamp")" != "$checkout" ]; then cargo clean -q --workspace --target "$native_target" || return; fi
-  mkdir -p "$CARGO_TARGET_DIR" && echo "$checkout" >"$stamp"
+  echo "$checkout" >"$stamp"
 }
 
 # Runs cargo as script/test does, which then reuses the build. The clippy of a later Rust version is left out, because its new
 # lints could fail the build. Usage: development_cargo CARGO_COMMAND [ARGUMENT]…
-development_cargo() {
+development_cargo() (
   local clippy=
+  lock_target_dir
   [[ $(clippy-driver --version 2>/dev/null) != "clippy 0.$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml) "* ]] ||
     clippy=$(command -v clippy-driver)
   discard_other_build && RUSTC_WORKSPACE_WRAPPER=$clippy cargo "$@"
-}
+)
 
 # Runs cargo as for a release, whose programs contain no path of this machine. The date is constant, because a new one would
 # compile the C libraries and their dependents again. Usage: release_cargo CARGO_COMMAND [ARGUMENT]…
