@@ -65,9 +65,10 @@ impl fmt::Display for UnsupportedFormat {
     }
 }
 
-/// What follows the tag and the length of an ASN.1 sequence.
+/// What follows the tag and the length of an ASN.1 sequence. The length has at most four more bytes: in a pasted file, its
+/// first byte has become a replacement character, which would otherwise skip into the random bytes of a key.
 fn sequence_content(bytes: &[u8]) -> Option<&[u8]> {
-    let [SEQUENCE, length, rest @ ..] = bytes else { return None };
+    let [SEQUENCE, length @ ..=0x84, rest @ ..] = bytes else { return None };
     rest.get(usize::from(length.saturating_sub(0x80))..)
 }
 
@@ -77,4 +78,18 @@ fn is_pkcs7_text(file: &[u8]) -> bool {
     let body = text.split_once("-----BEGIN ").and_then(|(_, rest)| rest.split_once("-----"));
     let content = body.and_then(|(_, body)| body.trim_start().get(8..));
     content.is_some_and(|content| content.starts_with(SIGNED_DATA))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_binary_file_that_was_converted_to_text_has_no_format() {
+        // A certificate's header, followed by bytes that resemble a PKCS #7 bundle at any offset.
+        let file =
+            [&[SEQUENCE, 0x82, 1, 0, SEQUENCE, 0x81, 0xB0, 0xA0][..], &[OBJECT_ID; 252]].concat();
+        assert_eq!(UnsupportedFormat::detect(&file), Some(UnsupportedFormat::DerCertificate));
+        assert_eq!(UnsupportedFormat::detect(String::from_utf8_lossy(&file).as_bytes()), None);
+    }
 }
