@@ -135,6 +135,8 @@ async fn the_deployment_of_a_rotation_is_not_canceled() {
 #[tokio::test]
 async fn only_a_terminal_shows_the_cause_of_a_wait() {
     let demo = Demo::running().await;
+    // The deployment must not fail before it is canceled, which takes about 6 seconds on an idle machine.
+    demo.start_worker_with(|config| config.program_error_timeout = fixture::DEADLINE).await;
     demo.scheduler.set_rule(|release| match release.number {
         1 => JobBehaviour::Work,
         _ => JobBehaviour::Misplaced,
