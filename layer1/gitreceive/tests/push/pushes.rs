@@ -1,6 +1,7 @@
 //! What a push does and says when all is well, and when the app or its build is not.
 
 use serde_json::json;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 use crate::controller::{RUNNER, until};
 use crate::world::{World, told, url};
@@ -269,13 +270,18 @@ async fn pushes_to_one_app_take_turns_and_a_stale_one_is_refused_before_its_buil
     let url_of_both = world.url();
     let (first, second) = tokio::join!(work.push(&url_of_both, &["master"]), async {
         until("the first builds", || !world.controller.state().builds.is_empty()).await;
-        let second = other.push(&url_of_both, &["master"]);
-        let release = async {
-            // The second has asked for refs, and waits for its turn or will find it taken.
-            tokio::time::sleep(std::time::Duration::from_millis(300)).await;
-            world.controller.hold.send_replace(false);
-        };
-        tokio::join!(second, release).0
+        let mut second = other.command(&["push", &url_of_both, "master"]).spawn().unwrap();
+        let mut stderr = BufReader::new(second.stderr.take().unwrap());
+        let mut output = String::new();
+        // The second push is stale only if it has read the refs before the first one changes them.
+        while !output.contains("Waiting for another push to this app") {
+            let length = stderr.read_line(&mut output).await.unwrap();
+            assert!(length > 0, "the second push did not wait: {output}");
+        }
+
+        world.controller.hold.send_replace(false);
+        stderr.read_to_string(&mut output).await.unwrap();
+        (second.wait().await.unwrap().success(), output)
     });
     assert!(first.0, "{}", first.1);
     assert!(!second.0, "{}", second.1);
