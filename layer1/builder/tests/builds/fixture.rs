@@ -214,9 +214,17 @@ fn write_scripts(directory: &Path, scripts: &[(&str, &str)]) {
     for (name, text) in scripts {
         let file = directory.join(name);
         fs::create_dir_all(file.parent().unwrap()).unwrap();
-        fs::write(&file, format!("#!/usr/bin/env bash\n{text}\n")).unwrap();
-        fs::set_permissions(&file, fs::Permissions::from_mode(0o755)).unwrap();
+        write_script(&file, &format!("#!/usr/bin/env bash\n{text}\n"));
     }
+}
+
+/// Writes an executable file from a child process. If this process opened it, a child that another test forks at that
+/// moment would inherit the descriptor, and running the script would fail with ETXTBSY until that child calls exec.
+fn write_script(file: &Path, text: &str) {
+    let write = r#"printf %s "$1" >"$2""#;
+    let status = Command::new("sh").args(["-c", write, "sh", text]).arg(file).status();
+    assert!(status.unwrap().success(), "cannot write {}", file.display());
+    fs::set_permissions(file, fs::Permissions::from_mode(0o755)).unwrap();
 }
 
 /// A source as a push sends it.
