@@ -112,7 +112,8 @@ async fn check_stuck_swap(platform: &Platform, app: &Provisioned) {
 async fn check_client_limits(platform: &Platform) {
     let mut session = admin(&platform.server).await.unwrap();
     session.timeout = Duration::from_millis(10);
-    assert!(matches!(session.execute("DO SLEEP(0.5)").await, Err(SqlError::Timeout(_))));
+    // A response that arrives while this process is stalled is accepted in spite of the timeout.
+    assert!(matches!(session.execute("DO SLEEP(5)").await, Err(SqlError::Timeout(_))));
     session.timeout = TIMEOUT;
     session.execute("not SQL").await.expect_err("the late response is not this statement's");
 

@@ -14,7 +14,9 @@ use crate::support::{
     volume,
 };
 
-pub(crate) const APP_CONNECTIONS: u16 = 2;
+/// A closed connection counts until its server process has exited. On a busy machine, a test that connects for each
+/// statement can get several connections ahead of that.
+pub(crate) const APP_CONNECTIONS: u16 = 10;
 
 /// A volume whose server may start without discoverd, which does not run here.
 pub(crate) fn known_volume() -> tempfile::TempDir {

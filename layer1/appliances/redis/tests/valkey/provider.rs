@@ -130,7 +130,7 @@ async fn a_resource_keeps_its_data_through_rotation_and_an_undone_removal() {
         "{usage:?}"
     );
 
-    let mut held = platform.discoverd.connect(app, password).await.unwrap();
+    let mut held = platform.connect(&first).await;
     for command in [&["ACL", "SETUSER", "another", "on"], &["CONFIG", "SET", "requirepass", "mine"]]
     {
         assert!(is_refused(&held.call(command).await, "NOPERM"), "{command:?}");
