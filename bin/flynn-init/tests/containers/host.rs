@@ -143,21 +143,21 @@ fn partitions_have_shares_and_cleaning_up_kills_remaining_processes() {
 }
 
 /// Starts a server that answers every connection with `name`.
-fn serve(addr: (Ipv4Addr, u16), name: &'static str) -> u16 {
+fn serve(addr: (Ipv4Addr, u16), name: &'static str) {
     let listener = TcpListener::bind(addr).unwrap();
-    let port = listener.local_addr().unwrap().port();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             let _ = stream.write_all(name.as_bytes());
         }
     });
-    port
 }
 
 #[test]
 fn connections_to_loopback_reach_the_router_unless_the_job_listens() {
     let other = Ipv4Addr::new(127, 9, 0, 1);
-    let port = serve((other, 0), "the router");
+    // The port must also be free on 127.0.0.1, where the mocks of other tests get ephemeral ports.
+    let port = 17_443;
+    serve((other, port), "the router");
     let fetch = |ports: Vec<u16>| {
         let job = Job::new(&["fetch", &format!("127.0.0.1:{port}")]);
         job.with(|spec| spec.router = Some(RouterSpec { ip: other, ports })).run()

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use host_container::protocol::Order;
 
 use crate::lifecycle::until_running;
-use crate::support::{Job, example, follow};
+use crate::support::{Job, example};
 
 fn monotonic() -> u64 {
     let now = rustix::time::clock_gettime(rustix::time::ClockId::Monotonic);
@@ -165,6 +165,6 @@ fn launch_to_exit() -> Duration {
     let start = Instant::now();
     let mut client = job.launch_and_connect();
     client.send(Order::Resume).unwrap();
-    follow(client);
+    job.follow(client);
     start.elapsed()
 }

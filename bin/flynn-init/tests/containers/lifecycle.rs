@@ -278,13 +278,12 @@ struct Census {
 impl Census {
     fn take() -> Self {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
-        let own = i32::try_from(std::process::id()).unwrap();
-        let children: BTreeSet<String> =
-            fs::read_to_string(format!("/proc/{own}/task/{own}/children"))
-                .unwrap_or_default()
-                .split_whitespace()
-                .map(str::to_owned)
-                .collect();
+        // The main thread inherits the children that other tests have not reaped.
+        let children: BTreeSet<String> = fs::read_to_string("/proc/thread-self/children")
+            .unwrap_or_default()
+            .split_whitespace()
+            .map(str::to_owned)
+            .collect();
         let zombie = |pid: &&String| {
             fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| stat.contains(") Z "))
         };

@@ -1,7 +1,8 @@
 //! Tests registration and health checks with a mock of discoverd.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -73,8 +74,11 @@ fn read_request(stream: &TcpStream) -> Option<String> {
     Some(format!("{request} {}", String::from_utf8_lossy(&body)))
 }
 
+/// Each call uses a loopback address of its own, so that no other test can take the port.
 fn free_addr() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
+    static NEXT: AtomicU8 = AtomicU8::new(1);
+    let ip = Ipv4Addr::new(127, 8, 0, NEXT.fetch_add(1, Ordering::Relaxed));
+    TcpListener::bind((ip, 0)).unwrap().local_addr().unwrap().to_string()
 }
 
 fn service(addr: &str, check: Option<HealthCheck>) -> ServiceSpec {

@@ -205,7 +205,7 @@ fn input_of_a_disconnected_client_arrives() {
         writer.write(&ClientFrame::StdinEnd).unwrap();
     });
     client.send(Order::Resume).unwrap();
-    let outcome = follow(client);
+    let outcome = job.follow(client);
     feeder.join().unwrap();
     assert!(outcome.stdout == sent, "{} of {} bytes", outcome.stdout.len(), sent.len());
 }
