@@ -409,7 +409,9 @@ async fn database_servers_cannot_use_the_host_api() {
     ] {
         let machine = Machine::new();
         let host = machine.start().await;
-        let network = NetworkConfig { subnet: format!("{BRIDGE}/24"), ..NetworkConfig::default() };
+        // On `BRIDGE`, this host's proxy would get the requests of another test.
+        let subnet = "127.77.0.2/24".to_owned();
+        let network = NetworkConfig { subnet, ..NetworkConfig::default() };
         host.client.configure_network(&network).await.unwrap();
         let mut job = machine.job("host1-server", &["wait", ""]).await;
         (job.config.host_network, job.partition) = (false, "system".to_owned());
