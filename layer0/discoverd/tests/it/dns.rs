@@ -258,6 +258,17 @@ async fn names_in_the_clusters_domain_resolve_to_the_routers() {
     server.stop().await;
 }
 
+/// Binds one port for both protocols. A port that is free for TCP may be in use for UDP.
+async fn bind_tcp_and_udp() -> (TcpListener, UdpSocket) {
+    loop {
+        let tcp = TcpListener::bind(SocketAddr::from(LOOPBACK)).await.unwrap();
+        match UdpSocket::bind(tcp.local_addr().unwrap()).await {
+            Ok(udp) => return (tcp, udp),
+            Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::AddrInUse),
+        }
+    }
+}
+
 /// A recursor that answers every query over UDP and TCP with this address.
 pub(crate) async fn recursor(tasks: &kit_tasks::Tasks, last: u8) -> SocketAddr {
     recursor_saying(tasks, last, ResponseCode::NoError).await
@@ -265,9 +276,8 @@ pub(crate) async fn recursor(tasks: &kit_tasks::Tasks, last: u8) -> SocketAddr {
 
 /// A recursor that answers every query with this code, and with the address if the code is success.
 async fn recursor_saying(tasks: &kit_tasks::Tasks, last: u8, code: ResponseCode) -> SocketAddr {
-    let tcp = TcpListener::bind(SocketAddr::from(LOOPBACK)).await.unwrap();
+    let (tcp, udp) = bind_tcp_and_udp().await;
     let addr = tcp.local_addr().unwrap();
-    let udp = UdpSocket::bind(addr).await.unwrap();
     let answer = move |question: &[u8]| {
         let mut message = Message::from_vec(question).unwrap().into_response();
         let name = message.queries[0].name.clone();

@@ -11,7 +11,7 @@ use crate::test_cluster::TestCluster;
 
 #[tokio::test]
 async fn a_cluster_grows_to_five_voters_and_shrinks_to_one_under_writes() {
-    let mut cluster = TestCluster::running(1).await;
+    let mut cluster = TestCluster::of(1).without_expiry().start_voters().await;
     for n in 2..=5 {
         cluster.start(n).await;
     }

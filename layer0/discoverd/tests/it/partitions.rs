@@ -75,7 +75,7 @@ async fn an_isolated_leader_refuses_writes_and_answers_reads() {
 
 #[tokio::test]
 async fn a_flapping_follower_does_not_disturb_the_leader() {
-    let cluster = TestCluster::running(3).await;
+    let cluster = TestCluster::of(3).without_expiry().start_voters().await;
     let leader = cluster.leader().await;
     let flapping = others(&cluster, leader)[0];
     cluster.client(leader).add_service("web", ServiceConfig::default()).await.unwrap();
@@ -100,7 +100,7 @@ async fn a_flapping_follower_does_not_disturb_the_leader() {
 
 #[tokio::test]
 async fn a_member_that_missed_compacted_entries_gets_a_snapshot() {
-    let mut cluster = TestCluster::of(3);
+    let mut cluster = TestCluster::of(3).without_expiry();
     cluster.timing.snapshot_after = 20;
     for n in [1, 2, 3] {
         cluster.start(n).await;
@@ -115,9 +115,13 @@ async fn a_member_that_missed_compacted_entries_gets_a_snapshot() {
         cluster.client(rest[0]).put_instance("web", &instance(n)).await.unwrap();
     }
     cluster.client(rest[0]).remove_instance("web", &instance(1000).id).await.unwrap();
+    // Its watchers get the changes of the snapshot, which must not arrive before the watch has started.
+    cluster.isolate(away);
     cluster.start(away).await;
-    // Its watchers get the changes of the snapshot.
     let mut watch = cluster.client(away).watch("web");
+    with_timeout("the old instance", async { while watch.next().await.kind != EventKind::Up {} })
+        .await;
+    cluster.heal();
     with_timeout("the news", async { while watch.next().await.kind != EventKind::Down {} }).await;
     all_equal(&cluster, 100).await;
     // The snapshot is on its disk.

@@ -19,7 +19,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
-use crate::support::{Answer, ask, config, until};
+use crate::support::{Answer, ManualClock, ask, config, until};
 
 /// Number of a server: the last part of its address.
 pub(crate) type N = u8;
@@ -68,12 +68,22 @@ impl TestCluster {
 
     /// A cluster with all voters started and a leader.
     pub(crate) async fn running(voters: N) -> Self {
-        let mut cluster = Self::of(voters);
-        for n in 1..=voters {
-            cluster.start(n).await;
+        Self::of(voters).start_voters().await
+    }
+
+    /// Stops the clock, so that instances without heartbeats stay registered however long a test takes.
+    pub(crate) fn without_expiry(mut self) -> Self {
+        self.clock = Arc::new(ManualClock::default());
+        self
+    }
+
+    /// Starts all voters, and waits for a leader.
+    pub(crate) async fn start_voters(mut self) -> Self {
+        for n in 1..=self.voters {
+            self.start(n).await;
         }
-        cluster.leader().await;
-        cluster
+        self.leader().await;
+        self
     }
 
     /// Starts a server on its existing disk.
