@@ -4,7 +4,6 @@ mod growth;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use appliance_api::provider::IDEMPOTENCY_KEY;
@@ -22,7 +21,8 @@ use http::{HeaderMap, StatusCode};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
-use tokio::net::TcpListener;
+
+use crate::support::bind_port_80;
 
 const GB: u64 = 1 << 30;
 
@@ -101,9 +101,7 @@ impl World {
         for (team, app) in [("red", "shop"), ("red", "blog"), ("blue", "bank")] {
             cluster.team_app(team, app).await;
         }
-        // A name in discoverd resolves to an address only, so the port is that of HTTP.
-        let [high, low]: [u8; 2] = rand::random();
-        let listener = TcpListener::bind((Ipv4Addr::new(127, high, low, 144), 80)).await.unwrap();
+        let listener = bind_port_80().await;
         let addr = listener.local_addr().unwrap().to_string();
         kit_http::serve(&cluster.tasks, listener, routes(providers.clone())).unwrap();
         let (api, discoverd) = (cluster.api(), cluster.discoverd.clone());

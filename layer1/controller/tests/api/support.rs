@@ -2,11 +2,27 @@
 //! become `<t>`.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::Ipv4Addr;
 
 pub(crate) use fixture::server::{Answer, DEADLINE, KEY, Server, client, config, send, serve};
 use http::header::{ACCEPT, HeaderName};
 use kit_http::Request;
 use kit_pg::test_server::TestDatabase;
+use tokio::net::TcpListener;
+
+/// Listens on port 80 of a loopback address that no other test uses, because a name in discoverd resolves to an address
+/// without a port.
+pub(crate) async fn bind_port_80() -> TcpListener {
+    for _ in 0..100 {
+        let [high, low]: [u8; 2] = rand::random();
+        match TcpListener::bind((Ipv4Addr::new(127, high, low, 144), 80)).await {
+            Err(error) if error.kind() == ErrorKind::AddrInUse => {}
+            result => return result.unwrap(),
+        }
+    }
+    panic!("port 80 is in use on all loopback addresses");
+}
 
 /// Waits until a query returns true.
 pub(crate) async fn until_true(server: &Server, query: &str) {

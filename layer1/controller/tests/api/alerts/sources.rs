@@ -14,8 +14,10 @@ use kit_tasks::Tasks;
 use logaggregator_api::{Current, RouteMetrics};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use super::Fixture;
+use crate::support::bind_port_80;
 
 /// One server for all APIs, with a response for each path. Null responds with status 500.
 pub(super) struct Fake {
@@ -26,10 +28,10 @@ pub(super) struct Fake {
 
 impl Fake {
     pub(super) async fn start(tasks: &Tasks) -> Self {
-        Self::start_at(([127, 0, 0, 1], 0).into(), tasks).await
+        Self::start_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), tasks)
     }
 
-    async fn start_at(addr: SocketAddr, tasks: &Tasks) -> Self {
+    fn start_on(listener: TcpListener, tasks: &Tasks) -> Self {
         let responses = Arc::new(Mutex::new(BTreeMap::<String, Value>::new()));
         let requests = Arc::new(Mutex::new(Vec::new()));
         let (known, seen) = (responses.clone(), requests.clone());
@@ -42,7 +44,6 @@ impl Fake {
             }
         };
         let router = Router::new().route("/{*path}", axum::routing::any(respond));
-        let listener = tokio::net::TcpListener::bind(addr).await.unwrap();
         let addr = kit_http::serve(tasks, listener, kit_http::finish(router)).unwrap().addr();
         Self { addr, responses, requests }
     }
@@ -264,9 +265,7 @@ async fn failing_requests_are_a_problem_of_the_app_without_a_channel() {
 #[tokio::test]
 async fn a_team_is_alerted_of_its_servers_backup_but_only_operators_get_the_error() {
     let it = Fixture::start().await;
-    // A name in discoverd resolves to an address only, so the port is that of HTTP.
-    let fake =
-        Fake::start_at(([127, rand::random(), rand::random(), 144], 80).into(), &it.tasks).await;
+    let fake = Fake::start_on(bind_port_80().await, &it.tasks);
     fake.set("/services/postgres-backup/instances", json!([fake.instance()]));
     let [own, other] = [(); 2].map(|()| format!("postgres-{}", kit_ids::AppId::random()));
     for name in [&own, &other] {
