@@ -63,7 +63,11 @@ async fn fall_asleep(cluster: &TestCluster) {
     cluster
         .sql("UPDATE scaling_policies SET active_at = now() - interval '1 day'; NOTIFY events")
         .await;
-    wait_for_jobs(cluster, 0).await;
+    eventually("all jobs have exited", async || {
+        let jobs = cluster.api().jobs("shop").await.unwrap();
+        jobs.iter().all(|job| job.state == Some(JobState::Down))
+    })
+    .await;
 }
 
 async fn decisions(cluster: &TestCluster) -> Vec<String> {
