@@ -69,15 +69,20 @@ async fn a_service_keeps_restarting_after_the_timeout_unless_a_release_works() {
     assert_eq!(world.count("deployments WHERE strategy <> 'one-down-one-up'").await, 0);
 
     world.apply(&super::world::down(&[])).await;
-    world.sql("UPDATE apps SET deploy_timeout = 1").await;
+    // A deployment that times out before its first job has run is rolled back instead.
+    let shorten_timeout = async || {
+        let started =
+            "deployments WHERE finished_at IS NULL AND startup ->> 'has_started' = 'true'";
+        eventually("a job has run", async || world.count(started).await == 1).await;
+        world.sql("UPDATE deployments SET deploy_timeout = 1 WHERE finished_at IS NULL").await;
+    };
     // The second operation has nothing to change, and must not succeed either.
     for _ in 0..2 {
-        let text = error().await;
+        let (text, ()) = tokio::join!(error(), shorten_timeout());
         assert!(text.contains("it keeps running, but is not up: timed out"), "{text}");
         assert_eq!(world.env("shop-app").await["JOBS"], "crash");
         assert_eq!(world.counts().await["app"], 1);
     }
-    world.sql("UPDATE apps SET deploy_timeout = 300").await;
     world.apply(&request("work")).await;
 }
 
