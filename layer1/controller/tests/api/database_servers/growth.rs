@@ -211,6 +211,9 @@ async fn a_restart_waits_for_the_end_of_a_load() {
     shop.until_sizes((9 * GB, 9 * GB)).await;
     eventually("the restart is over", async || !shop.server().await.is_restarting).await;
     assert_eq!(shop.deployments().await, 1);
+
+    // A worker could finish the next restart before the response describes the server.
+    cluster.kill_worker().await;
     assert_eq!(shop.change(json!({"disk": 10 * GB})).await["is_restarting"], true);
 }
 
