@@ -9,7 +9,7 @@ use rustix::mount::{UnmountFlags, mount_bind, unmount};
 use serde_json::Value;
 use tokio_postgres::error::SqlState;
 
-use crate::single_server::{known_volume, provisioner, start, until_running};
+use crate::single_server::{known_volume, provisioner, start, uninitialized_volume, until_running};
 use crate::support::{TIMEOUT, config, free_port, query, superuser, volume};
 
 async fn new_database(port: u16, tasks: &Tasks) -> String {
@@ -24,7 +24,7 @@ fn with_database(url: &str, name: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shared_databases_are_closed_at_every_start() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    let (volume, port, tasks) = (uninitialized_volume(), free_port(), Tasks::root("test"));
     until_running(&start(volume.path(), port, &tasks).await).await;
     let template = with_database(&superuser(port), "template1");
     query(&template, "SELECT lo_create(0)").await.unwrap();

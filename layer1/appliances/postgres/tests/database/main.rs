@@ -24,3 +24,4 @@ mod source;
 mod streams;
 mod support;
 mod team_server;
+mod template;

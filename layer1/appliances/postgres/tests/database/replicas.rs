@@ -15,6 +15,7 @@ const SLOTS: &str = "SELECT slot_name FROM pg_replication_slots ORDER BY 1";
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(crate) async fn start_primary(subject: &Subject) -> (Postgres, Following) {
+    crate::template::copy_to(subject.volume("one").path());
     let (mut primary, upstream) = subject.server("one");
     primary.lead(&Leadership { generation: 1, sync: None, writable: true }).await.unwrap();
     (primary, Following { generation: 1, upstream })

@@ -18,10 +18,17 @@ use crate::support::{
 /// statement can get several connections ahead of that.
 pub(crate) const APP_CONNECTIONS: u16 = 10;
 
-/// A volume whose server may start without discoverd, which does not run here.
-pub(crate) fn known_volume() -> tempfile::TempDir {
+/// A volume without data whose server may start without discoverd, which does not run here.
+pub(crate) fn uninitialized_volume() -> tempfile::TempDir {
     let volume = volume();
     std::fs::write(volume.path().join("was_primary"), "").unwrap();
+    volume
+}
+
+/// Like [`uninitialized_volume`], but with a data directory, so that its server does not run `initdb`.
+pub(crate) fn known_volume() -> tempfile::TempDir {
+    let volume = uninitialized_volume();
+    crate::template::copy_to(volume.path());
     volume
 }
 
@@ -49,7 +56,7 @@ async fn until_back(volume: &Path, port: u16, killed: i32, sql: &str) -> Vec<Str
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_server_comes_back_with_its_data() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    let (volume, port, tasks) = (uninitialized_volume(), free_port(), Tasks::root("test"));
     let peer = start(volume.path(), port, &tasks).await;
     let status = until_running(&peer).await;
     assert_eq!(status["peer"]["role"], "primary");
@@ -164,7 +171,7 @@ async fn one_app_cannot_take_the_connections_of_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_may_ask_for_an_encrypted_connection() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    let (volume, port, tasks) = (uninitialized_volume(), free_port(), Tasks::root("test"));
     let peer = start(volume.path(), port, &tasks).await;
     until_running(&peer).await;
     let mut stream = tokio::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await.unwrap();

@@ -8,7 +8,7 @@ use discoverd_api::{Client, Servers};
 use kit_tasks::{Running, Tasks};
 use serde_json::{Value, json};
 
-use crate::single_server::{known_volume, provisioner, provisioner_of, until_running};
+use crate::single_server::{provisioner, provisioner_of, uninitialized_volume, until_running};
 use crate::support::{TIMEOUT, config, free_port, query, superuser};
 
 /// The version of the image `postgres`. Another one needs an image and a template of its own.
@@ -37,7 +37,7 @@ async fn a_server_does_not_start_with_another_major_version() {
         (None, Some(15), "pinned to PostgreSQL 15, which its image lacks"),
         (Some("15\n"), Some(VERSION), "data is of PostgreSQL 15"),
     ] {
-        let (volume, tasks) = (known_volume(), Tasks::root("test"));
+        let (volume, tasks) = (uninitialized_volume(), Tasks::root("test"));
         if let Some(data) = data {
             std::fs::create_dir(volume.path().join("db")).unwrap();
             std::fs::write(volume.path().join("db/PG_VERSION"), data).unwrap();
@@ -49,7 +49,7 @@ async fn a_server_does_not_start_with_another_major_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn databases_keep_their_locale_and_only_the_driver_uses_the_socket() {
-    let (volume, port, tasks) = (known_volume(), free_port(), Tasks::root("test"));
+    let (volume, port, tasks) = (uninitialized_volume(), free_port(), Tasks::root("test"));
     let running = start(volume.path(), port, Some(VERSION), &tasks).await.unwrap();
     let driver = kit_http::Client::new(&format!("http://{}", running.addr())).unwrap();
     let status = until_running(&driver).await;
