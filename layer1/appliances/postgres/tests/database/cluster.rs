@@ -69,7 +69,10 @@ async fn write(writer: i32, discoverd: Client, written: Written) {
     let mut number = writer;
     loop {
         let leader = discoverd.leader(SERVICE).await.ok().flatten();
-        let Some(port) = leader.and_then(|leader| leader.port()) else { continue };
+        let Some(port) = leader.and_then(|leader| leader.port()) else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
         let url = superuser(port);
         let connecting = tokio_postgres::connect(&url, tokio_postgres::NoTls);
         let connected = tokio::time::timeout(WRITE_TIMEOUT, connecting).await;

@@ -16,6 +16,8 @@ use crate::server::login;
 use crate::single_server::{provisioner, start, until_running};
 use crate::support::{TIMEOUT, free_port, query, superuser, until_answer, volume};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// Leaves this many bytes free, until the file is dropped.
 fn fill_up_to(volume: &Path, free: u64) -> File {
     let ballast = tempfile::tempfile_in(volume).unwrap();
@@ -54,6 +56,7 @@ async fn only_the_database_that_grows_becomes_read_only() {
     // A connection that opens just as the database becomes read-only may still be terminated.
     while run(&greedy, "BEGIN READ WRITE; TRUNCATE big; COMMIT").await.is_err() {
         assert!(started.elapsed() < TIMEOUT, "it cannot truncate tables");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     let overriding = "BEGIN READ WRITE; \
@@ -90,6 +93,7 @@ async fn only_the_database_that_grows_becomes_read_only() {
     in_console("BEGIN READ WRITE; TRUNCATE big; COMMIT").await;
     while run(&greedy, "TABLE big").await.is_err() {
         assert!(started.elapsed() < TIMEOUT, "the app cannot read again");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 
     drop((ballast, more));
@@ -98,6 +102,7 @@ async fn only_the_database_that_grows_becomes_read_only() {
     // Its connections are ended once more.
     while run(&greedy, fill).await.is_err() {
         assert!(started.elapsed() < TIMEOUT, "it stays read-only");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     tasks.shutdown(TIMEOUT).await;
     unmount(volume.path(), UnmountFlags::DETACH).unwrap();
@@ -146,6 +151,7 @@ async fn deleting_rows_and_a_full_vacuum_restore_writes() {
     // A connection that opens just as the database becomes read-only may still be terminated.
     while run(delete).await.is_err() {
         problem().await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let psql = format!("{}?application_name=psql", shop.env["DATABASE_URL"]);
     query(&psql, "VACUUM FULL big").await.unwrap();
@@ -154,6 +160,7 @@ async fn deleting_rows_and_a_full_vacuum_restore_writes() {
     }
     while run(&fill(1)).await.is_err() {
         problem().await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     tasks.shutdown(TIMEOUT).await;
     unmount(volume.path(), UnmountFlags::DETACH).unwrap();

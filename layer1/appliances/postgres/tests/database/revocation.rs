@@ -18,6 +18,8 @@ use crate::replicas::{start_primary, until_following};
 use crate::single_server::provisioner;
 use crate::support::{TIMEOUT, query, superuser};
 
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 struct Server {
     api: kit_http::Client,
     port: u16,
@@ -119,6 +121,7 @@ async fn a_lock_and_a_rotation_end_sessions_on_all_servers() {
             break probe;
         }
         assert!(started.elapsed() < TIMEOUT, "cannot connect to the replica");
+        tokio::time::sleep(POLL_INTERVAL).await;
     };
     server.rotate(&green).await;
     until_ended(&probe).await;
@@ -137,6 +140,7 @@ async fn a_lock_and_a_rotation_end_sessions_on_all_servers() {
     provider.move_step(&red.resource, &MoveStep::Unlock).await.unwrap();
     while query(&on_replica(&red.url), "SELECT 1").await.is_err() {
         assert!(started.elapsed() < TIMEOUT, "the replica stays locked");
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     assert_eq!(server.admin(&hash).await, password, "the replica would close the new sessions");
 

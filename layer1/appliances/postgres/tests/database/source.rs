@@ -1,6 +1,7 @@
 //! A database is replaced with a verified copy of one on another server, as `flynn pg restore --from` does.
 
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use appliance_api::provider::{Provisioned, Source, SourceCopy};
 use appliance_api::transfer::Transfer;
@@ -11,6 +12,7 @@ use crate::server::{Server, run};
 use crate::support::{TIMEOUT, query, superuser};
 
 const WRITES: &str = "the source took writes during the copy";
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Its name does not resolve, so only the checked address can be used.
 fn source(server: &Server, database: &Provisioned) -> Source {
@@ -41,7 +43,7 @@ async fn until_true(server: &Server, condition: &str) {
     let sql = format!("SELECT {condition}");
     let poll = async {
         while query(&superuser(server.port), &sql).await.unwrap() != ["t"] {
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     tokio::time::timeout(TIMEOUT, poll).await.expect(condition);
@@ -172,7 +174,7 @@ async fn is_copied_at_last(server: &Server, copy: &Provisioned, key: &str) -> bo
     let poll = async {
         loop {
             match server.provider.is_source_copied(copy, key).await {
-                Err(error) if error.is_conflict() => {}
+                Err(error) if error.is_conflict() => tokio::time::sleep(POLL_INTERVAL).await,
                 result => return result.unwrap(),
             }
         }
