@@ -97,6 +97,7 @@ async fn the_same_commit_is_the_same_archive() {
 #[tokio::test(flavor = "multi_thread")]
 async fn fifty_megabytes_arrive() {
     let (world, work) = World::with_repository().await;
+    work.git(&["config", "core.compression", "0"]).await;
     for number in 0..512 {
         let name = format!("noise{number}");
         std::fs::write(work.dir.join(name), noise(number, 100 << 10)).unwrap();

@@ -196,12 +196,15 @@ impl Work {
 /// Bytes that do not compress, always the same for a seed.
 pub(crate) fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut state = seed;
-    let next = || {
+    let mut bytes = Vec::with_capacity(length + 8);
+    while bytes.len() < length {
         state =
             state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) as u8
-    };
-    std::iter::repeat_with(next).take(length).collect()
+        // The low bits of the state have short periods, so the high bits are mixed into them.
+        bytes.extend_from_slice(&(state ^ (state >> 32)).to_le_bytes());
+    }
+    bytes.truncate(length);
+    bytes
 }
 
 /// Both outputs of git.
