@@ -2,20 +2,23 @@
 
 use std::collections::BTreeSet;
 
+use controller_api::EncryptionState;
 use discoverd_api::Instance;
 use fixture::{FakeHost, TestCluster, eventually};
 
 use crate::invocation::TestUser;
 
-/// Ends the pause before a new data key is used, and waits for the state.
-async fn until_state(cluster: &TestCluster, state: &str) {
-    let line = format!("Encryption: {state}\n");
-    let user = TestUser::of(cluster);
-    eventually(&line, async || {
+/// Ends the pause before a new data key is used, and waits until encryption is on.
+async fn until_on(cluster: &TestCluster) {
+    let api = cluster.api();
+    eventually("encryption is on", async || {
         cluster.sql("UPDATE data_keys SET created_at = 'epoch'").await;
-        user.flynn("cluster encryption").await.out.starts_with(&line)
+        api.encryption().await.is_ok_and(|status| status.state == EncryptionState::On)
     })
     .await;
+
+    let output = TestUser::of(cluster).flynn("cluster encryption").await;
+    assert!(output.out.starts_with("Encryption: on\n"), "{output:?}");
 }
 
 #[tokio::test]
@@ -28,7 +31,7 @@ async fn encryption_is_rotated_disabled_and_enabled() {
 
     let output = user.flynn("cluster encryption rotate --detach").await;
     assert_eq!((output.status, output.err.as_str()), (0, ""), "{output:?}");
-    until_state(&cluster, "on").await;
+    until_on(&cluster).await;
     assert_ne!(master_keys().await, first);
     assert_eq!(cluster.env("shop").await["FOO"], "bar");
 
@@ -38,7 +41,7 @@ async fn encryption_is_rotated_disabled_and_enabled() {
     assert!(output.status == 1 && output.err.contains("encryption enable"), "{output:?}");
 
     assert_eq!(user.flynn("cluster encryption enable --detach").await.status, 0);
-    until_state(&cluster, "on").await;
+    until_on(&cluster).await;
     assert_eq!(cluster.env("shop").await["FOO"], "bar");
 }
 

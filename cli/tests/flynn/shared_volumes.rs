@@ -137,7 +137,7 @@ async fn an_existing_volume_becomes_shared_with_its_data() {
     first["processes"]["web"]["volumes"] = json!([{"path": "/data"}]);
     let demo = Demo::with(first, json!({})).await;
     let id = demo.record_volume("demo", 1, "/data").await;
-    for words in ["volume add worker:/data", "cron add @daily true"] {
+    for words in ["volume add worker:/data", "cron add @yearly true"] {
         let output = demo.succeeds(&format!("-a demo {words}")).await;
         assert!(output.err.contains("flynn volume add --name NAME web:/data"), "{output:?}");
     }

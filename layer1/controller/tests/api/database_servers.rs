@@ -25,6 +25,8 @@ use sha2::{Digest as _, Sha256};
 use crate::support::bind_port_80;
 
 const GB: u64 = 1 << 30;
+const SERVER_NAMES: &str = "SELECT name FROM apps WHERE deleted_at IS NULL \
+     AND meta ? 'flynn-database-server' AND meta ->> 'flynn-system-app' = 'true'";
 
 /// What the providers of all servers have. They differ by the host name in a request.
 #[derive(Default)]
@@ -104,13 +106,19 @@ impl World {
         let listener = bind_port_80().await;
         let addr = listener.local_addr().unwrap().to_string();
         kit_http::serve(&cluster.tasks, listener, routes(providers.clone())).unwrap();
-        let (api, discoverd) = (cluster.api(), cluster.discoverd.clone());
+        let pool = cluster.database.pool().clone();
+        let discoverd = cluster.discoverd.clone();
         cluster.tasks.spawn_until_stop("registration", async move {
             let mut known = BTreeSet::new();
             loop {
-                for server in api.team_servers().await.unwrap_or_default() {
-                    let service = format!("{}-api", server.name);
-                    if known.insert(server.name) {
+                let servers = match pool.client().await {
+                    Ok(db) => db.query(SERVER_NAMES, &[]).await.unwrap_or_default(),
+                    Err(_) => Vec::new(),
+                };
+                for server in servers {
+                    let name: String = server.get(0);
+                    let service = format!("{name}-api");
+                    if known.insert(name) {
                         discoverd.register(&service, Instance::new("http", &addr));
                     }
                 }

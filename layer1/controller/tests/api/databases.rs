@@ -115,8 +115,8 @@ async fn an_empty_server_continues_alone_only_after_the_data_is_given_up() {
         let call = async |method, path: &str, body: Value| {
             send(&http, Request::new(method, path).json(&body).unwrap()).await
         };
-        let ready = async { while call(Method::GET, "/apps", Value::Null).await.status != 200 {} };
-        tokio::time::timeout(DEADLINE, ready).await.unwrap();
+        let is_ready = async || call(Method::GET, "/apps", Value::Null).await.status == 200;
+        fixture::eventually("the controller is ready", is_ready).await;
         let app = call(Method::POST, "/apps", json!({"name": "cache"})).await.json()["id"].take();
         let release =
             call(Method::POST, "/releases", json!({"app_id": app})).await.json()["id"].take();

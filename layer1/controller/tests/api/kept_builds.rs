@@ -66,9 +66,10 @@ async fn step(
 
 /// Waits for the newest deployment, and returns whether it succeeded.
 async fn succeeds(cluster: &TestCluster) -> bool {
-    let newest = async || cluster.api().deployments("shop").await.unwrap().remove(0);
-    eventually("the deployment finishes", async || newest().await.finished_at.is_some()).await;
-    newest().await.status == Some(DeploymentStatus::Complete)
+    let has_finished = "SELECT NOT EXISTS (SELECT 1 FROM deployments JOIN apps ON apps.id = app_id \
+         WHERE apps.name = 'shop' AND finished_at IS NULL)";
+    crate::support::until_true(cluster, has_finished).await;
+    cluster.api().deployments("shop").await.unwrap()[0].status == Some(DeploymentStatus::Complete)
 }
 
 async fn deploys(cluster: &TestCluster, mut request: NewBuildDeployment) -> bool {

@@ -166,8 +166,8 @@ async fn missing_lines_are_reported_by_host() {
         assert_eq!(server.get(&format!("/apps/{app}/log/search")).await.status, status, "{app}");
     }
     drop(running);
-    let freed = async { while server.get("/apps/demo/log/search").await.status != 200 {} };
-    tokio::time::timeout(DEADLINE, freed).await.unwrap();
+    let is_freed = async || server.get("/apps/demo/log/search").await.status == 200;
+    fixture::eventually("another search is accepted", is_freed).await;
     tasks.shutdown(DEADLINE).await;
     server.stop().await;
 }

@@ -200,19 +200,19 @@ async fn the_release_command_and_the_deployment_have_their_own_audit_entries() {
     let ((events, error), _job) = tokio::join!(promote(&server, "prod"), command);
     assert!(matches!(events.last(), Some(PromotionEvent::Deployment(_))), "{events:?} {error:?}");
     // The entry of a step without a transaction may be written after its successor's.
-    let entry = async |action: &str| loop {
-        let entries = server.get("/audit?app=prod").await.json();
-        if let Some(found) = entries.as_array().unwrap().iter().find(|it| it["action"] == action) {
-            assert_eq!(
-                (&found["actor"], &found["outcome"]),
-                (&json!("platform"), &json!("succeeded"))
-            );
-            break found["detail"].clone();
-        }
+    let entry = async |action: &str| {
+        let find = async || {
+            let entries = server.get("/audit?app=prod").await.json();
+            entries.as_array().unwrap().iter().find(|entry| entry["action"] == action).cloned()
+        };
+        fixture::eventually(action, async || find().await.is_some()).await;
+        let found = find().await.unwrap();
+        assert_eq!((&found["actor"], &found["outcome"]), (&json!("platform"), &json!("succeeded")));
+        found["detail"].clone()
     };
-    let job = tokio::time::timeout(DEADLINE, entry("Run a one-off job")).await.unwrap();
+    let job = entry("Run a one-off job").await;
     assert!(job["job"].is_string() && job["command"] == "migrate", "{job}");
-    let deployment = tokio::time::timeout(DEADLINE, entry("Deploy a release")).await.unwrap();
+    let deployment = entry("Deploy a release").await;
     assert_eq!(deployment["release"], "v1");
     server.stop().await;
     tasks.shutdown(DEADLINE).await;

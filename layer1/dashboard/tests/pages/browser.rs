@@ -69,6 +69,13 @@ impl Site {
         self.cluster.discoverd.register("logaggregator", instance);
     }
 
+    /// Registers a router that responds at once that it cannot confirm routes. Without one, each change of a route
+    /// waits 20 seconds for a router to appear.
+    pub(crate) async fn start_router(&self) {
+        let addr = fixture::serve(&self.cluster.tasks, axum::Router::new()).await.to_string();
+        self.cluster.discoverd.register("router-api", discoverd_api::Instance::new("http", &addr));
+    }
+
     /// A visitor who has not logged in.
     pub(crate) fn stranger(&self) -> Browser {
         Browser {

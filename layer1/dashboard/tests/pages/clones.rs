@@ -18,7 +18,7 @@ async fn a_team_admin_clones_an_app_and_a_project() {
     assert!(!owner.get(SETTINGS).await.body.contains("Clone this app"));
     let admin = site.login("ada", "admin", On::Team("default")).await;
     admin.post("/new/templates/linkding", &[("name", "links")]).await;
-    finished(&admin, "/projects/links").await;
+    finished(&site, &admin, "/projects/links").await;
 
     for (page, kind, source) in [(SETTINGS, "app", "shop"), ("/projects/links", "project", "links")]
     {

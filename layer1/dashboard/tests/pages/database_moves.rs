@@ -43,7 +43,7 @@ async fn a_move_is_rehearsed_canceled_and_completed() {
     loading.reached().await;
     eventually("the progress is shown", has_progress).await;
     drop(loading);
-    assert_shows(&finished(admin, &operation).await, &["maximum pause of 1 s"]);
+    assert_shows(&finished(site, admin, &operation).await, &["maximum pause of 1 s"]);
 
     let (upgraded, _) = site.cluster.team_server("default", "18").await;
     shop.start_move(&[("version", "18"), ("max_pause", "5m")]).await;
@@ -63,7 +63,7 @@ async fn an_undo_shows_the_lost_writes_before_it_is_confirmed() {
     shop.start_move(&[("version", "18")]).await;
     provider.set_data(&shop.id, b"5 rows (checksum b)");
     let check = admin.post(&form(&admin.get(database).await, "/undo"), &[]).await.location;
-    let page = finished(admin, &check).await;
+    let page = finished(site, admin, &check).await;
     assert_shows(&page, &["table data has 5 rows instead of 3", "Return to the old copy"]);
     let deployer = site.login("bob", "deployer", On::App("shop")).await;
     assert!(!deployer.get(&check).await.attributes("action").contains(&check));
@@ -71,7 +71,7 @@ async fn an_undo_shows_the_lost_writes_before_it_is_confirmed() {
     assert_ne!(admin.post(&check, &[("confirm", "yes")]).await.status, 303);
     assert_eq!(server_in_use(&shop).await, upgraded);
 
-    finished(admin, &admin.post(&check, &[("confirm", "shop")]).await.location).await;
+    finished(site, admin, &admin.post(&check, &[("confirm", "shop")]).await.location).await;
     assert_eq!(server_in_use(&shop).await, shop.name);
     assert_eq!(shop.provider.databases()[0].data, DATA);
     // Submitting the form again would otherwise return to the newer copy.

@@ -65,7 +65,7 @@ impl Shop {
     pub(crate) async fn start_move(&self, fields: &[(&str, &str)]) -> Page {
         let started = self.admin.post(&format!("{}/move", self.database), fields).await;
         assert_eq!(started.status, 303, "{started:?}");
-        finished(&self.admin, &started.location).await
+        finished(&self.site, &self.admin, &started.location).await
     }
 
     /// Creates the app, whose database is then kept on the team's server.

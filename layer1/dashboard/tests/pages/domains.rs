@@ -34,6 +34,7 @@ async fn members_see_the_missing_record_until_it_exists() {
 #[tokio::test]
 async fn a_pasted_url_is_reduced_to_its_domain_and_path() {
     let site = Site::start().await;
+    site.start_router().await;
     site.cluster.app("shop").await;
     let admin = site.login("ada", "admin", On::App("shop")).await;
     for url in ["HTTPS://shop.example.com?utm_source=x", "https://shop.example.com/docs/#top"] {
@@ -49,6 +50,7 @@ async fn a_pasted_url_is_reduced_to_its_domain_and_path() {
 #[tokio::test]
 async fn compression_is_shown_and_switched() {
     let site = Site::start().await;
+    site.start_router().await;
     site.cluster.app("shop").await;
     let admin = site.login("ada", "admin", On::App("shop")).await;
     let route = json!({"type": "http", "domain": "own.example.com", "service": "shop-web", "drain_backends": true});
@@ -86,6 +88,7 @@ async fn a_duplicate_domain_is_explained() {
 async fn restrictions_are_shown_and_changed() {
     const PAGE: &str = "/apps/shop/domains";
     let site = Site::start().await;
+    site.start_router().await;
     site.cluster.app("shop").await;
     let admin = site.login("ada", "admin", On::App("shop")).await;
     let route = async || site.cluster.api().app_routes("shop").await.unwrap().remove(0);
@@ -121,9 +124,7 @@ async fn a_certificate_is_uploaded_moved_and_removed() {
     const PAGE: &str = "/apps/shop/domains";
     let site = Site::start().await;
     site.cluster.app("shop").await;
-    // Each change would wait for a router to appear. This one says at once that it cannot confirm.
-    let router = fixture::serve(&site.cluster.tasks, axum::Router::new()).await.to_string();
-    site.cluster.discoverd.register("router-api", discoverd_api::Instance::new("http", &router));
+    site.start_router().await;
     let release = json!({"processes": {"web": {"args": ["web"], "service": "next-web"}}});
     site.cluster.app_with("next", release, json!({"web": 1})).await;
     let admin = site.login("ada", "admin", On::Team("default")).await;

@@ -72,6 +72,7 @@ async fn pages_render_with_three_apps_and_with_a_hundred() {
     let file = [("path", "/etc/blog.conf"), ("content", "title = Notes\r\n")];
     admin.post("/apps/blog/files", &file).await;
     cluster.settle("blog").await;
+    site.start_router().await;
     let route = api.app_routes("blog").await.unwrap().remove(0).id.unwrap();
     let limits = [("allow", "10.0.0.0/8, 192.0.2.7"), ("rate_limit", "100/m")];
     admin.post(&format!("/apps/blog/domains/{route}/restrict"), &limits).await;
@@ -124,7 +125,7 @@ async fn the_pages_of_database_servers_render() {
     let _builder = FakeBuilder::start(cluster).await;
     let form = "/new/templates/miniflux";
     let started = shop.admin.post(form, &[("_page", form), ("name", "news")]).await;
-    projects::finished(&admin, &started.location).await;
+    projects::finished(site, &admin, &started.location).await;
     let pages = [
         "/".to_owned(),
         server.clone(),
@@ -142,7 +143,7 @@ async fn the_pages_of_database_servers_render() {
 
     shop.provider.set_data(&shop.id, b"5 rows (checksum b)");
     let check = admin.post(&format!("{database}/undo"), &[]).await.location;
-    projects::finished(&admin, &check).await;
+    projects::finished(site, &admin, &check).await;
     admin.post(&format!("{server}/growth"), &[("grow", "false")]).await;
     shop.storage.set_used(&shop.name, 3 * GB);
     visit(site, &admin, "nearly-full", &[server, database, &check]).await;

@@ -17,7 +17,7 @@ pub(crate) async fn add_three_apps(site: &Site) -> Browser {
         );
         let form = if version == 1 { "/new/compose" } else { "/projects/shop/update" };
         let fields = [("_page", form), ("name", "shop"), ("compose", file.as_str())];
-        crate::projects::deploy(&admin, form, &fields).await;
+        crate::projects::deploy(site, &admin, form, &fields).await;
     }
     let backup = json!({"id": "1", "status": "complete", "created_at": "2020-01-01T03:00:00Z"});
     let columns = "events (object_type, object_id, op, data)";

@@ -8,18 +8,28 @@ use crate::browser::{Browser, Page, Site};
 
 const SHOP: &str = "services:\r\n  web:\r\n    image: shop:1\r\n    environment: [COLOR=$COLOR]\r\n    tty: true\r\n";
 
-/// The project's page once its operation has finished.
-pub(crate) async fn finished(browser: &Browser, path: &str) -> Page {
-    eventually("it finishes", async || !browser.get(path).await.body.contains("Cancel operation"))
-        .await;
-    browser.get(path).await
+/// The page of a project or an operation, once all operations have finished.
+pub(crate) async fn finished(site: &Site, browser: &Browser, path: &str) -> Page {
+    const IS_IDLE: &str = "SELECT NOT EXISTS (SELECT 1 FROM operations WHERE finished_at IS NULL \
+         UNION ALL SELECT 1 FROM compose_operations WHERE finished_at IS NULL)";
+    let db = site.cluster.database.pool().client().await.unwrap();
+    eventually("it finishes", async || db.query_one(IS_IDLE, &[]).await.unwrap().get(0)).await;
+
+    let page = browser.get(path).await;
+    assert!(!page.body.contains("Cancel operation"), "{page:?}");
+    page
 }
 
 /// Submits a form, and then again with the digest of the plan that it has returned.
-pub(crate) async fn deploy(browser: &Browser, path: &str, fields: &[(&str, &str)]) -> Page {
+pub(crate) async fn deploy(
+    site: &Site,
+    browser: &Browser,
+    path: &str,
+    fields: &[(&str, &str)],
+) -> Page {
     let digest = browser.post(path, fields).await.field("digest");
     let started = browser.post(path, &[fields, &[("digest", &digest)]].concat()).await;
-    finished(browser, &started.location).await
+    finished(site, browser, &started.location).await
 }
 
 #[tokio::test]
@@ -40,7 +50,7 @@ async fn a_template_is_deployed_and_only_deployers_see_its_credentials() {
     assert_eq!(admin.get(form).await.body.contains(" days old, "), notice.is_some());
     let fields = [("_page", form), ("name", "links"), ("variable.admin_user", "grace")];
     assert_eq!(admin.post(form, &fields).await.location, "/projects/links");
-    let page = finished(&admin, "/projects/links").await.body;
+    let page = finished(&site, &admin, "/projects/links").await.body;
     let variables = api.template_variables("links").await.unwrap();
     let password = &variables["admin_password"];
     assert_eq!(variables["admin_user"], "grace");
@@ -50,7 +60,7 @@ async fn a_template_is_deployed_and_only_deployers_see_its_credentials() {
     assert!(admin.post(form, &fields).await.body.contains("A project has this name"));
 
     let update = "/projects/links/update";
-    deploy(&admin, update, &[("_page", update), ("variable.admin_user", "")]).await;
+    deploy(&site, &admin, update, &[("_page", update), ("variable.admin_user", "")]).await;
     assert_eq!(api.template_variables("links").await.unwrap(), variables);
 
     let viewer = site.login("bob", "viewer", On::Team("default")).await;
@@ -86,14 +96,14 @@ async fn a_compose_file_is_reviewed_deployed_rolled_back_and_deleted() {
     );
     assert_eq!(cluster.api().compose_projects().await.unwrap(), []);
 
-    deploy(&admin, new, &fields(new, SHOP, "COLOR=red\r\n")).await;
-    deploy(&admin, update, &fields(update, SHOP, "COLOR=blue")).await;
+    deploy(&site, &admin, new, &fields(new, SHOP, "COLOR=red\r\n")).await;
+    deploy(&site, &admin, update, &fields(update, SHOP, "COLOR=blue")).await;
     assert_eq!(cluster.env("shop-web").await["COLOR"], "blue");
     cluster.scheduler.set_rule(|release| match release.env["COLOR"].as_str() {
         "black" => JobBehaviour::Crash,
         _ => JobBehaviour::Work,
     });
-    let failed = deploy(&admin, update, &fields(update, SHOP, "COLOR=black")).await.body;
+    let failed = deploy(&site, &admin, update, &fields(update, SHOP, "COLOR=black")).await.body;
     assert!(failed.contains("service web: web job failed to start"), "{failed}");
     let editor = admin.get(update).await.body;
     assert!(editor.contains("tty: true") && editor.contains("COLOR=black"), "{editor}");
@@ -105,7 +115,9 @@ async fn a_compose_file_is_reviewed_deployed_rolled_back_and_deleted() {
     let stale = admin.post(rollback, &[("_page", rollback), ("digest", "0")]).await;
     assert!(stale.body.contains("The project has changed"), "{stale:?}");
     let started = admin.post(rollback, &[("digest", &digest)]).await;
-    assert!(finished(&admin, &started.location).await.body.contains("Roll back to revision 1"));
+    assert!(
+        finished(&site, &admin, &started.location).await.body.contains("Roll back to revision 1")
+    );
     assert_eq!(cluster.env("shop-web").await["COLOR"], "red");
 
     let deletion = "/projects/shop/delete";
@@ -124,7 +136,9 @@ async fn a_compose_file_is_reviewed_deployed_rolled_back_and_deleted() {
     assert!(listed.contains("Deleted projects") && !listed.contains(&restore), "{listed}");
     assert!(admin.get("/projects").await.body.contains(&restore));
     let started = admin.post(&restore, &[("_page", "/projects")]).await;
-    assert!(finished(&admin, &started.location).await.body.contains("from the deleted project"));
+    assert!(
+        finished(&site, &admin, &started.location).await.body.contains("from the deleted project")
+    );
     assert_eq!(cluster.env("shop-web").await["COLOR"], "red");
 }
 
@@ -135,7 +149,7 @@ async fn templates_get_a_managed_database_and_come_from_other_catalogs() {
     let admin = site.login("ada", "admin", On::Team("default")).await;
     let form = "/new/templates/miniflux";
     let started = admin.post(form, &[("_page", form), ("name", "news")]).await;
-    let page = finished(&admin, &started.location).await.body;
+    let page = finished(&site, &admin, &started.location).await.body;
     assert!(page.contains("Managed postgres"), "{page}");
     for path in ["/", "/?search=db"] {
         let list = admin.get(path).await.body;
@@ -154,7 +168,7 @@ async fn templates_get_a_managed_database_and_come_from_other_catalogs() {
     assert!(admin.get(&gallery).await.body.contains("Takes notes"));
     let (form, update) = ("/new/templates/notes", "/projects/notes/update");
     let page = format!("{form}?catalog={url}");
-    deploy(&admin, form, &[("_page", &page), ("name", "notes"), ("catalog", &url)]).await;
+    deploy(&site, &admin, form, &[("_page", &page), ("name", "notes"), ("catalog", &url)]).await;
     assert_eq!(cluster.env("notes-web").await["COLOR"], "red");
     assert!(admin.get(update).await.body.contains("From the catalog"));
 }
@@ -182,7 +196,9 @@ async fn a_project_has_one_log_and_is_started_without_a_rollback() {
     let admin = site.login("ada", "admin", On::Team("default")).await;
     let file = "services: {web: {image: 'shop:1'}, mail: {image: 'mail:1'}}";
     let fields = [("_page", "/new/compose"), ("name", "shop"), ("compose", file)];
-    assert!(deploy(&admin, "/new/compose", &fields).await.body.contains("/projects/shop/logs"));
+    assert!(
+        deploy(&site, &admin, "/new/compose", &fields).await.body.contains("/projects/shop/logs")
+    );
     assert_eq!(admin.get("/projects/shop/logs").await.status, 200);
 
     // The first stream that ends closes the response, so both stay open.
@@ -204,7 +220,7 @@ async fn a_project_has_one_log_and_is_started_without_a_rollback() {
 
     admin.post("/projects/shop/stop", &[]).await;
     let start = "/projects/shop/rollback/1";
-    assert!(finished(&admin, "/projects/shop").await.body.contains(start));
+    assert!(finished(&site, &admin, "/projects/shop").await.body.contains(start));
     cluster.kill_worker().await;
     let digest = admin.get(start).await.field("digest");
     let started = admin.post(start, &[("digest", &digest)]).await;

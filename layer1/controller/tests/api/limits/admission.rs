@@ -169,7 +169,7 @@ async fn a_plan_starts_again_if_a_route_change_waits_for_it() {
         CREATE SEQUENCE inserted;
         CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
           IF nextval('inserted') = 1 THEN
-            WHILE NOT EXISTS (SELECT 1 FROM pg_locks WHERE pg_backend_pid() = ANY(pg_blocking_pids(pid))) LOOP
+            WHILE NOT EXISTS (SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))) LOOP
               PERFORM pg_sleep(0.01);
             END LOOP;
           END IF;
@@ -227,7 +227,7 @@ async fn a_plan_is_not_part_of_a_deadlock() {
         CREATE SEQUENCE attempts;
         CREATE FUNCTION stall() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
           IF nextval('attempts') = 1 THEN
-            WHILE NOT EXISTS (SELECT 1 FROM pg_locks WHERE pg_backend_pid() = ANY(pg_blocking_pids(pid))) LOOP
+            WHILE NOT EXISTS (SELECT 1 FROM pg_locks WHERE NOT granted AND pg_backend_pid() = ANY(pg_blocking_pids(pid))) LOOP
               PERFORM pg_sleep(0.01);
             END LOOP;
             PERFORM pg_sleep(0.75);

@@ -13,10 +13,9 @@ use tokio::net::TcpStream;
 
 use super::{has_run_in_child, peak_mib};
 use crate::support::{Answer, DEADLINE, KEY, Server, client, send, with_header};
-use crate::users::{On, User};
+use crate::users::{On, PASSWORD, User};
 
 const ID: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
-const PASSWORD: &str = "correct horse battery";
 const ATTACKER: &str = "198.51.100.1";
 
 struct World {
@@ -49,12 +48,9 @@ impl World {
             r#"INSERT INTO forge_links (id, app_id, settings, requester, claimed_until)
                VALUES ('{ID}', '{app}', '{settings}', '{{"kind": "key", "name": "key"}}', 'infinity')"#
         )).await;
-        let invitation = r#"{"email": "ann@example.com", "team": "blue", "role": "viewer"}"#;
-        let code = server.post("/invitations", invitation).await.field("code");
-        let world = Self { server, viewer, other_team };
-        let body = json!({"code": code, "password": PASSWORD}).to_string();
-        world.send("192.0.2.1", "", "POST /invite/accept", body).await.field("secret");
-        world
+        let ann = server.user("ann", "viewer", On::Team("blue")).await;
+        server.set_password(&ann).await;
+        Self { server, viewer, other_team }
     }
 
     async fn send(&self, from: &str, key: &str, line: &str, body: String) -> Answer {

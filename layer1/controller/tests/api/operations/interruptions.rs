@@ -1,7 +1,6 @@
 //! Every operation on a resource, interrupted in every stage and around each call to its provider.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
 use std::sync::{Arc, Mutex};
 
 use axum::extract::Path;
@@ -17,11 +16,11 @@ use controller_api::{
 use discoverd_api::Instance;
 use fixture::{Call, JobBehaviour, TestCluster, eventually};
 use kit_http::ApiError;
-use tokio::net::TcpListener;
 
 use super::world::{DATA, World};
 use crate::resources::count;
 use crate::stages::{Rounds, Tier, cancel};
+use crate::support::bind_port_80;
 
 /// What becomes of the deployment that the operation starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -263,9 +262,7 @@ async fn start_backup_service(cluster: &TestCluster) {
         false => Err(ApiError::conflict("the backup service was restarted")),
     };
     let router = Router::new().route("/restores", post(begin)).route("/restores/{id}", get(status));
-    // A name in discoverd resolves to an address only, so the port is that of HTTP.
-    let [high, low]: [u8; 2] = rand::random();
-    let listener = TcpListener::bind((Ipv4Addr::new(127, high, low, 142), 80)).await.unwrap();
+    let listener = bind_port_80().await;
     let running = kit_http::serve(&cluster.tasks, listener, kit_http::finish(router)).unwrap();
     let addr = running.addr().to_string();
     cluster.discoverd.register("postgres-backup", Instance::new("http", &addr));
