@@ -11,8 +11,10 @@ use super::{
 };
 use crate::error::{Error, Result};
 
-const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, processes, tags, created_at, \
-     updated_at, deleted_at, ARRAY(SELECT policy.type FROM scaling_policies AS policy \
+const COLUMNS: &str = "app_id::text AS app_id, release_id::text AS release_id, processes, tags, created_at, updated_at";
+
+/// The further columns of an expanded formation. Planning their subqueries takes milliseconds.
+const EXPANSION: &str = "deleted_at, ARRAY(SELECT policy.type FROM scaling_policies AS policy \
        JOIN apps AS owner ON owner.id = policy.app_id WHERE policy.sleeping \
        AND policy.app_id = formations.app_id AND owner.release_id = formations.release_id) AS sleeping, \
      (SELECT restart_step FROM deployments WHERE deployments.app_id = formations.app_id \
@@ -67,7 +69,7 @@ impl Partial {
 /// The formations that have a count above zero and are not held, with their sizes.
 pub(crate) async fn active(db: &impl Db, apps: AppFilter<'_>) -> Result<Vec<(Partial, i64)>> {
     let query = format!(
-        "SELECT {COLUMNS}, {SIZE} FROM formations WHERE {IS_ACTIVE} \
+        "SELECT {COLUMNS}, {EXPANSION}, {SIZE} FROM formations WHERE {IS_ACTIVE} \
          AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND apps.deleted_at IS NULL) \
          AND {OF_APPS} ORDER BY updated_at DESC"
     );
@@ -99,7 +101,7 @@ pub(crate) async fn changed_since(
     since: controller_api::Timestamp,
 ) -> Result<Vec<(Partial, i64)>> {
     let query = format!(
-        "SELECT {COLUMNS}, {SIZE} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
+        "SELECT {COLUMNS}, {EXPANSION}, {SIZE} FROM formations WHERE deleted_at IS NULL AND updated_at >= $1 \
          ORDER BY updated_at DESC"
     );
     with_sizes(db, &query_rows(db, &query, &[&since.0]).await?).await
@@ -111,7 +113,7 @@ pub(crate) async fn expanded(
     app: &str,
     release: &str,
 ) -> Result<Option<ExpandedFormation>> {
-    match find_row(db, app, release).await? {
+    match find_row(db, app, release, EXPANSION).await? {
         Some(row) => Ok(complete(db, expand_all(db, &[row]).await?).await?.pop()),
         None => Ok(None),
     }
@@ -119,7 +121,7 @@ pub(crate) async fn expanded(
 
 /// A formation that was not deleted.
 pub(crate) async fn find(db: &impl Db, app: &AppId, release: &str) -> Result<Option<Formation>> {
-    match find_row(db, app.as_str(), release).await? {
+    match find_row(db, app.as_str(), release, "deleted_at").await? {
         Some(row) if rows::maybe_time(&row, "deleted_at")?.is_none() => from_row(&row).map(Some),
         Some(_) | None => Ok(None),
     }
@@ -133,13 +135,18 @@ pub(crate) async fn record_served(change: &Change<'_>, app: &AppId, release: &st
     execute(change.tx(), query, &[&app.as_str(), &release]).await
 }
 
-/// A formation's row, deleted ones included.
-async fn find_row(db: &impl Db, app: &str, release: &str) -> Result<Option<Row>> {
+/// A formation's row with `extra_columns`, deleted ones included.
+async fn find_row(
+    db: &impl Db,
+    app: &str,
+    release: &str,
+    extra_columns: &str,
+) -> Result<Option<Row>> {
     if !kit_ids::is_uuid(release) {
         return Ok(None);
     }
     let query = format!(
-        "SELECT {COLUMNS} FROM formations \
+        "SELECT {COLUMNS}, {extra_columns} FROM formations \
          WHERE app_id = $1::text::uuid AND release_id = $2::text::uuid"
     );
     Ok(optional_row(db, &query, &[&app, &release]).await?)

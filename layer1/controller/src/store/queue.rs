@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::change::Change;
 use super::compose::operations::IS_WAITING;
 use super::volume_moves::DELAYS_DEPLOYMENT;
-use super::{Db, execute, optional_row, rows};
+use super::{Db, execute, exists, optional_row, rows};
 use crate::error::{Error, Result};
 
 /// Characters that are kept of an error's text.
@@ -28,6 +28,9 @@ const MAX_COPIES: u32 = 8;
 const MAX_COPIES_PER_TEAM: u32 = 6;
 /// How many teams may run a backup at a time, one each.
 const MAX_BACKUPS: u32 = 3;
+/// The condition for a task that is due and unclaimed.
+const IS_DUE: &str = "coalesce(due_at, run_at) <= clock_timestamp() \
+     AND (claimed_until IS NULL OR claimed_until < clock_timestamp())";
 
 /// Something to do in the background.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +112,11 @@ pub(crate) async fn add_backup(change: &Change<'_>, task: &Task, team: Option<&s
 /// Claims the oldest task that is due and unclaimed. Operations and the deployments of held apps wait for
 /// the release of a hold.
 pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Result<Option<Claim>> {
+    // Every event causes a claim, and most find no task. The full query takes milliseconds to plan and to start.
+    if !exists(db, &format!("SELECT 1 FROM worker_jobs WHERE {IS_DUE} LIMIT 1"), &[]).await? {
+        return Ok(None);
+    }
+
     let team = format!(
         "coalesce((SELECT team FROM deployments JOIN apps ON apps.id = app_id \
          WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
@@ -139,8 +147,7 @@ pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Resu
     let query = format!(
         "UPDATE worker_jobs SET claimed_by = gen_random_uuid(), \
            claimed_until = clock_timestamp() + make_interval(secs => $1) \
-         WHERE id = (SELECT id FROM worker_jobs WHERE coalesce(due_at, run_at) <= clock_timestamp() \
-           AND (claimed_until IS NULL OR claimed_until < clock_timestamp()) \
+         WHERE id = (SELECT id FROM worker_jobs WHERE {IS_DUE} \
            AND NOT EXISTS (SELECT 1 FROM hold, deployments JOIN apps ON apps.id = app_id \
              WHERE deployments.finished_at IS NULL AND deployments.id::text = task ->> 'id' \
              AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true') \
@@ -149,7 +156,7 @@ pub async fn claim(db: &impl Db, lease: Duration, busy_teams: &[String]) -> Resu
            ORDER BY coalesce(due_at, run_at), id FOR UPDATE SKIP LOCKED LIMIT 1) \
          RETURNING id, claimed_by::text AS token, task, failures, {team} AS team"
     );
-    // Every event causes a claim, and planning this query takes longer than running it. The array is short.
+    // Planning this query takes longer than running it. The array is short.
     let statement = db.prepare_cached(&query).await?;
     let Some(row) = db.query_opt(&statement, &[&lease.as_secs_f64(), &busy_teams]).await? else {
         return Ok(None);
