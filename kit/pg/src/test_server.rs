@@ -49,30 +49,23 @@ impl TestDatabase {
         Self::create_with("").await
     }
 
-    /// Creates a database that has these migrations, as a copy of one that is migrated once per process. It is
-    /// dropped some time after the test's runtime has ended.
+    /// Creates a database that has these migrations, as a copy of one that is migrated once per process.
     pub async fn migrated(migrations: Migrations) -> Self {
-        static TEMPLATES: tokio::sync::Mutex<Vec<(Migrations, String)>> =
+        static TEMPLATES: tokio::sync::Mutex<Vec<(Migrations, Template)>> =
             tokio::sync::Mutex::const_new(Vec::new());
         let template = {
             let mut templates = TEMPLATES.lock().await;
-            if let Some((_, name)) = templates.iter().find(|(known, _)| *known == migrations) {
-                name.clone()
+            if let Some((_, template)) = templates.iter().find(|(known, _)| *known == migrations) {
+                template.clone()
             } else {
-                let template = Self::create().await;
-                crate::migrate(&template.settings, migrations).await.expect("the migrations run");
-                templates.push((migrations, template.name.clone()));
-                template.name
+                let database = Self::create().await;
+                crate::migrate(&database.settings, migrations).await.expect("the migrations run");
+                let template = Template::new(database).await;
+                templates.push((migrations, template.clone()));
+                template
             }
         };
-        let database = Self::create_with(&format!("TEMPLATE {template} STRATEGY file_copy")).await;
-        let in_use = InUse(database.name.clone());
-        #[expect(clippy::disallowed_methods, reason = "the task marks the end of the runtime")]
-        tokio::spawn(async move {
-            let _in_use = in_use;
-            std::future::pending::<()>().await;
-        });
-        database
+        template.copy().await
     }
 
     async fn create_with(options: &str) -> Self {
@@ -105,6 +98,49 @@ impl TestDatabase {
     /// The connection string for other programs.
     pub fn url(&self) -> &str {
         &self.url
+    }
+}
+
+/// A database that is prepared once, and that tests copy. Nothing can connect to it, so no test can change it.
+#[derive(Clone, Debug)]
+pub struct Template {
+    name: String,
+}
+
+impl Template {
+    /// Turns a database from [`TestDatabase::create`] into a template.
+    pub async fn new(database: TestDatabase) -> Self {
+        let TestDatabase { settings, pool, name, .. } = database;
+        // Otherwise each copy would mark the catalogs' rows as committed, and build the cache file that speeds up
+        // connections. Other tables are left out, because plans depend on whether a table has been vacuumed.
+        let client = pool.client().await.expect("a connection to the template");
+        let catalogs = "SELECT string_agg(oid::regclass::text, ', ') FROM pg_class \
+             WHERE relnamespace = 'pg_catalog'::regnamespace AND relkind = 'r' AND NOT relisshared";
+        let catalogs: String = client.query_one(catalogs, &[]).await.expect("the catalogs").get(0);
+        client.batch_execute(&format!("VACUUM (FULL, FREEZE) {catalogs}")).await.expect("a vacuum");
+        Pool::new(&settings, 1).expect("a pool").check().await.expect("a new connection");
+
+        let admin = Pool::new(&settings.database("postgres"), 1).expect("a pool");
+        let admin = admin.client().await.expect("a connection to the test server");
+        let close = format!("ALTER DATABASE {name} ALLOW_CONNECTIONS false");
+        admin.batch_execute(&close).await.expect("the template is closed");
+        let disconnect =
+            "SELECT pg_terminate_backend(pid, 20000) FROM pg_stat_activity WHERE datname = $1";
+        admin.execute(disconnect, &[&name]).await.expect("its connections are closed");
+        Self { name }
+    }
+
+    /// Creates a copy, which is dropped some time after the test's runtime has ended.
+    pub async fn copy(&self) -> TestDatabase {
+        let options = format!("TEMPLATE {} STRATEGY file_copy", self.name);
+        let database = TestDatabase::create_with(&options).await;
+        let in_use = InUse(database.name.clone());
+        #[expect(clippy::disallowed_methods, reason = "the task marks the end of the runtime")]
+        tokio::spawn(async move {
+            let _in_use = in_use;
+            std::future::pending::<()>().await;
+        });
+        database
     }
 }
 
@@ -165,13 +201,16 @@ fn guardian(bin: &Path, dir: &Path, owner: Option<(u32, u32)>) -> Child {
         cd "$2" && exec 3<&0 >log 2>&1 </dev/null
         "$1/initdb" -D data -U postgres -A trust -E UTF8 --locale=C --no-sync >/dev/null
         "$1/postgres" -D data -k "$2" -c listen_addresses= -c max_connections=400 -c autovacuum=off \
-            -c fsync=off -c synchronous_commit=off -c full_page_writes=off -c shared_buffers=32MB &
+            -c fsync=off -c synchronous_commit=off -c full_page_writes=off -c shared_buffers=32MB \
+            -c shared_preload_libraries=plpgsql &
         server=$!
         read -r _ <&3
         kill -QUIT $server; wait $server; rm -rf "$2"
     "#;
     let mut command = Command::new("/bin/sh");
     command.args(["-c", SCRIPT, "guardian"]).arg(bin).arg(dir).stdin(Stdio::piped());
+    // Planning a query allocates and frees megabytes, which would otherwise be returned and faulted in each time.
+    command.env("GLIBC_TUNABLES", "glibc.malloc.top_pad=4194304:glibc.malloc.hugetlb=1");
     // Ctrl-C ends only the tests. The guardian ends with the pipe.
     command.process_group(0);
     if let Some((uid, gid)) = owner {
@@ -253,6 +292,20 @@ mod tests {
             let client = database.pool().client().await.unwrap();
             client.batch_execute("INSERT INTO t VALUES (1)").await.unwrap();
         }
+    }
+
+    #[tokio::test]
+    async fn a_template_cannot_be_changed() {
+        let database = TestDatabase::create().await;
+        let pool = database.pool().clone();
+        let open = pool.client().await.unwrap();
+        open.batch_execute("CREATE TABLE t AS SELECT 1 AS n").await.unwrap();
+        let template = Template::new(database).await;
+
+        assert!(open.batch_execute("DELETE FROM t").await.is_err());
+        assert!(pool.check().await.is_err());
+        let copy = template.copy().await.pool().client().await.unwrap();
+        assert_eq!(copy.query("SELECT n FROM t", &[]).await.unwrap().len(), 1);
     }
 
     #[tokio::test]

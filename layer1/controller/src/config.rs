@@ -50,6 +50,8 @@ pub struct Config {
     pub advertise: Option<SocketAddr>,
     /// How long events, exited jobs and old deployments are kept.
     pub history: Duration,
+    /// The time from the start to the first deletion of old rows.
+    pub retention_delay: Duration,
     /// The ACME settings; `None` disables automatic certificates.
     pub certificates: Option<CertificateSettings>,
     /// The DNS server for route checks. Without it, their lookups fail.
@@ -145,6 +147,7 @@ impl Config {
             discoverd,
             advertise: external.filter(|_| registers_itself).map(|ip| SocketAddr::new(ip, port)),
             history: Duration::from_secs(u64::from(days) * 24 * 3600),
+            retention_delay: Duration::ZERO,
             resolver: std::fs::read_to_string(RESOLV_CONF).ok().and_then(|it| name_server(&it)),
             dump_idle_timeout: DUMP_IDLE_TIMEOUT,
             probe_timeout: PROBE_TIMEOUT,

@@ -29,6 +29,7 @@ const AUDIT: Duration = Duration::from_secs(400 * 24 * 3600);
 
 /// Deletes old rows every ten minutes.
 pub(crate) async fn keep_deleting(controller: Controller) {
+    tokio::time::sleep(controller.config().retention_delay).await;
     loop {
         for (what, age, statement) in STATEMENTS {
             match delete(&controller, *age, statement).await {

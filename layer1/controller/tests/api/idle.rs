@@ -24,8 +24,7 @@ async fn an_idle_controller_and_worker_stop_querying_and_still_start_a_build() {
     let server = Server::start().await;
     let tasks = Tasks::root("test");
     demo(&server).await;
-    let config = worker::Config { collection: DEADLINE, ..crate::platform::config(&server) };
-    worker::start(config, &tasks).await.unwrap();
+    worker::start(crate::platform::config(&server), &tasks).await.unwrap();
     let api = server.api();
     let claim = async {
         loop {

@@ -384,7 +384,6 @@ async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
     // It never renews its claim, and so does not notice the loss.
     let mut config = fixture::worker::config(&cluster);
     config.discoverd = Some(cluster.discoverd.client());
-    config.collection = config.unreleased;
     config.lease = std::time::Duration::from_secs(3600);
     let _stale = Worker::start(config).await;
     let (started, locked) =
