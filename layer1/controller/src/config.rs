@@ -25,6 +25,7 @@ const MAX_HISTORY_DAYS: u32 = 3650;
 pub(crate) const MAX_MIN_UPTIME: u64 = 30;
 /// The lock timeout of `pg_dump` covers only table locks, so a dump needs this limit too.
 const DUMP_IDLE_TIMEOUT: Duration = Duration::from_secs(600);
+const TIDY_INTERVAL: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 
@@ -52,6 +53,8 @@ pub struct Config {
     pub history: Duration,
     /// The time from the start to the first deletion of old rows.
     pub retention_delay: Duration,
+    /// The time between the rounds that finish the deletion of database servers and repair their host names.
+    pub tidy_interval: Duration,
     /// The ACME settings; `None` disables automatic certificates.
     pub certificates: Option<CertificateSettings>,
     /// The DNS server for route checks. Without it, their lookups fail.
@@ -148,6 +151,7 @@ impl Config {
             advertise: external.filter(|_| registers_itself).map(|ip| SocketAddr::new(ip, port)),
             history: Duration::from_secs(u64::from(days) * 24 * 3600),
             retention_delay: Duration::ZERO,
+            tidy_interval: TIDY_INTERVAL,
             resolver: std::fs::read_to_string(RESOLV_CONF).ok().and_then(|it| name_server(&it)),
             dump_idle_timeout: DUMP_IDLE_TIMEOUT,
             probe_timeout: PROBE_TIMEOUT,

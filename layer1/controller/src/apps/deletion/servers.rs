@@ -17,7 +17,6 @@ use crate::state::{Backends, Controller};
 use crate::store;
 use crate::store::change::Change;
 
-const INTERVAL: Duration = Duration::from_secs(10);
 /// Unused servers and names are searched for in one of this many rounds.
 const ROUNDS_PER_SWEEP: u64 = 60;
 /// How long a server stays after it was last chosen for a database, which may not have arrived yet.
@@ -39,7 +38,7 @@ pub(crate) async fn keep_tidy(controller: Controller) {
             report("repair the host names of databases", repaired);
         }
         report("delete a database server", Box::pin(delete_unused(&controller, is_sweep)).await);
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(controller.config().tidy_interval).await;
     }
 }
 

@@ -105,6 +105,8 @@ impl World {
         let servers = discoverd_api::Servers::parse(&cluster.api.to_string());
         let discoverd = discoverd_api::Client::new(&servers).ok();
         let server = Server::start_with(|config| {
+            // A round that has seen a server during its deletion would delete it again after a snapshot has restored it.
+            config.tidy_interval = std::time::Duration::MAX;
             config.discoverd = discoverd;
             config.component_keys = kit_auth::Keys::parse("SECRET-component");
         })
