@@ -6,8 +6,9 @@ use std::collections::BTreeMap;
 
 use crate::support::Server;
 
-/// These tables only record requests and changes. They keep their rows, which are searched at the end.
-const LOGS: &str = "'app_changes', 'events', 'audit_entries', 'audit_chain'";
+/// These tables only record requests, changes, and how far those were forwarded. They keep their rows, which are searched
+/// at the end.
+const LOGS: &str = "'app_changes', 'events', 'audit_entries', 'audit_chain', 'forwarded_activity'";
 
 const SETUP: &str = "CREATE SCHEMA saved;
     CREATE TABLE saved.written_tables (name text);
