@@ -11,7 +11,6 @@ mod release;
 mod templates;
 
 use std::net::TcpListener;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -35,9 +34,7 @@ impl Machine {
 
     /// Adds a fake command to the `PATH`.
     fn program(&self, name: &str, text: &str) {
-        let path = self.dir.path().join(name);
-        std::fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
-        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
+        package::write_programs(self.dir.path().to_owned(), &[(name, text)]);
     }
 
     fn data_dir(&self) -> PathBuf {

@@ -1,6 +1,7 @@
 //! Tests with fake hosts and discoverd servers on separate loopback addresses.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use axum::Router;
 use axum::routing::get;
@@ -21,8 +22,10 @@ struct Fake {
 
 impl Fake {
     async fn new() -> Self {
+        // Each test has its own addresses, so that no other one can take its ports.
+        static NEXT_NET: AtomicU8 = AtomicU8::new(0);
         let tasks = Tasks::root("test");
-        let net = u8::try_from(std::process::id() % 250).unwrap();
+        let net = NEXT_NET.fetch_add(1, Ordering::Relaxed);
         let own = Ipv4Addr::new(127, 77, net, 1);
         let ports = [TcpListener::bind((own, 0)).await, TcpListener::bind((own, 0)).await];
         let [host_port, discoverd_port] =

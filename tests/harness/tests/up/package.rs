@@ -1,7 +1,6 @@
 //! What `script/package` makes, with small stand-ins for programs and layers.
 
 use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -30,9 +29,11 @@ pub(crate) const PROGRAMS: [(&str, &str); 5] = [
 pub(crate) fn write_programs(bin: PathBuf, programs: &[(&str, &str)]) -> PathBuf {
     fs::create_dir_all(&bin).unwrap();
     for (name, text) in programs {
-        let path = bin.join(name);
-        fs::write(&path, format!("#!/bin/sh\n{text}\n")).unwrap();
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        // If this process opened the file, another test's child could inherit it, and the script would fail with ETXTBSY.
+        let write = r#"printf '#!/bin/sh\n%s\n' "$1" >"$2" && chmod 755 "$2""#;
+        let status =
+            Command::new("sh").args(["-c", write, "sh", text]).arg(bin.join(name)).status();
+        assert!(status.unwrap().success(), "cannot write {name}");
     }
     bin
 }
