@@ -6,7 +6,7 @@ use kit_ids::ResourceId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{App, Release, Route, RouteKind, Volume};
+use crate::{App, Consent, Release, Route, RouteKind, Volume};
 
 /// An app with everything that belongs to it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -28,6 +28,9 @@ pub struct AppInfo {
     /// Why the latest push to the connected branch was not built.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unbuilt_push: Option<String>,
+    /// The risks that were accepted for it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consents: Vec<Consent>,
 }
 
 /// The jobs of one process type.

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::job::{FailedJob, OUT_OF_MEMORY, PRUNED_COMMAND_HINT};
 pub use self::output::{error_line, is_error_line, is_out_of_memory_line};
+use crate::ConsentRequired;
 use crate::names::text_enum;
 
 /// A report is an operating system command for terminals, which ignore those that they do not know.
@@ -52,6 +53,8 @@ text_enum! {
         Crash = "crash",
         /// The process did not crash, but did not become ready either.
         NotStarted = "not-started",
+        /// `consent` has what would allow it.
+        ConsentRequired = "consent-required",
         Other = "other",
     }
 }
@@ -90,6 +93,7 @@ impl FailureKind {
             Self::HostOutOfMemory => "The host ran out of memory",
             Self::Crash => "The app crashed",
             Self::NotStarted => "The app did not start",
+            Self::ConsentRequired => "The app would expose or lose data",
             Self::Other => "The build or its deployment failed",
         }
     }
@@ -130,6 +134,9 @@ pub struct Failure {
     /// The limit of memory or disk space that was reached, in bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u64>,
+    /// The consent that would allow what was refused.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub consent: Option<ConsentRequired>,
 }
 
 impl Failure {
@@ -150,6 +157,10 @@ impl Failure {
             names.retain(|name| name.len() <= MAX_LINE && !name.contains(char::is_control));
             names.truncate(MAX_NAMES);
         }
+        self.consent.take_if(|consent| {
+            let texts = [&consent.app, &consent.subject];
+            texts.iter().any(|text| text.len() > MAX_LINE || text.contains(char::is_control))
+        });
         cut(&mut self.summary, MAX_SENTENCE);
         cut(&mut self.hint, MAX_SENTENCE);
         let short = [&mut self.step, &mut self.provider, &mut self.process_type];

@@ -32,6 +32,7 @@ pub mod command_text;
 mod compose;
 mod compose_link;
 mod compose_source;
+mod consent;
 mod creation;
 mod dashboard;
 mod database;
@@ -171,6 +172,7 @@ pub use compose::{
 };
 pub use compose_link::{ComposeLink, META_COMPOSE_LINK};
 pub use compose_source::{CatalogEntry, CatalogLinks, SourceDifference};
+pub use consent::{Consent, ConsentRequired, NewConsent, Risk, UnsafeApp};
 pub use creation::{
     AppCreation, AppDescription, CloneRequest, CloneSetting, DescribedDatabase, DescribedDrain,
     META_CREATED_FROM, RestoreOrigin,

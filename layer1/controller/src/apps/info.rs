@@ -70,6 +70,7 @@ pub(crate) async fn get(
             .await?
             .first()
             .and_then(alerting::UnbuiltPush::describe),
+        consents: store::consents::of_app(&db, &id).await?,
         app,
     };
     if !caller.can(&info.app, Role::Deployer) {

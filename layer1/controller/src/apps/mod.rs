@@ -7,6 +7,7 @@ pub(crate) mod authorize;
 pub(crate) mod autoscaling;
 pub(crate) mod blob_storage;
 pub(crate) mod certificate_orders;
+pub(crate) mod consent;
 pub(crate) mod cron;
 pub(crate) mod databases;
 pub(crate) mod deletion;
@@ -42,6 +43,7 @@ pub(crate) mod status;
 pub(crate) mod switch;
 pub(crate) mod team;
 pub(crate) mod team_move;
+pub(crate) mod unsafe_apps;
 pub(crate) mod variables;
 pub(crate) mod volumes;
 

@@ -216,6 +216,7 @@ pub(crate) async fn delete(change: &Change<'_>, id: &AppId) -> Result<()> {
         "DELETE FROM app_resources WHERE app_id = $1::text::uuid",
         "DELETE FROM kept_builds WHERE app_id = $1::text::uuid",
         "DELETE FROM compose_services WHERE app_id = $1::text::uuid",
+        "DELETE FROM consents WHERE app_id = $1::text::uuid",
         "DELETE FROM drains WHERE app_id = $1::text::uuid",
         "DELETE FROM schedules WHERE app_id = $1::text::uuid",
         "DELETE FROM runs WHERE app_id = $1::text::uuid",

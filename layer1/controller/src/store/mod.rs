@@ -41,6 +41,7 @@ pub(crate) mod certificates;
 pub(crate) mod change;
 pub(crate) mod cluster_keys;
 pub(crate) mod compose;
+pub(crate) mod consents;
 pub(crate) mod credentials;
 pub(crate) mod dashboard;
 pub(crate) mod database_moves;
@@ -201,6 +202,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V74__incremental_backups", include_str!("../../migrations/V74__incremental_backups.sql")),
     ("V75__domain_arrivals", include_str!("../../migrations/V75__domain_arrivals.sql")),
     ("V76__replaced_uploads", include_str!("../../migrations/V76__replaced_uploads.sql")),
+    ("V77__consents", include_str!("../../migrations/V77__consents.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

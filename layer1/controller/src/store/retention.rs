@@ -120,6 +120,13 @@ pub(crate) const STATEMENTS: &[(&str, Age, &str)] = &[
            LIMIT $2 FOR UPDATE SKIP LOCKED)",
     ),
     (
+        "expired consents",
+        Age::EventWait,
+        "DELETE FROM consents WHERE (app_id, risk, subject) IN ( \
+           SELECT app_id, risk, subject FROM consents WHERE expires_at < now() - make_interval(secs => $1) \
+           LIMIT $2 FOR UPDATE SKIP LOCKED)",
+    ),
+    (
         "uses of plain HTTP",
         Age::History,
         "DELETE FROM plain_http_clients WHERE ctid IN ( \

@@ -3,7 +3,7 @@
 use kit_http::ClientError;
 
 use super::Client;
-use crate::{ClusterHost, Diagnosis, PlainHttpClient};
+use crate::{ClusterHost, Diagnosis, PlainHttpClient, UnsafeApp};
 
 impl Client {
     /// All members of the cluster, including those that do not respond.
@@ -14,6 +14,11 @@ impl Client {
     /// The credentials that were recently sent without TLS, the latest first.
     pub async fn plain_http_clients(&self) -> Result<Vec<PlainHttpClient>, ClientError> {
         self.http.get_json("/plain-http-clients").await
+    }
+
+    /// The apps in a state that Flynn would now refuse or prevent, sorted by name.
+    pub async fn unsafe_apps(&self) -> Result<Vec<UnsafeApp>, ClientError> {
+        self.http.get_json("/unsafe-apps").await
     }
 
     /// The findings of `flynn-host doctor`.

@@ -14,6 +14,7 @@ mod build_deployments;
 mod builds;
 mod cluster_key;
 mod compose;
+mod consents;
 mod database_activity;
 mod databases;
 mod deployments;

@@ -48,6 +48,14 @@ pub(super) fn rows() -> Vec<Row> {
             .takes::<api::NewName>()
             .extension(Decoding::IgnoreNulls)
             .returns::<api::AppRename>(),
+        get("/apps/{app}/consents", App(Viewer), Unaudited, Cheap, apps::consent::list, "List an app's consents")
+            .returns::<Vec<api::Consent>>(),
+        post("/apps/{app}/consents", App(Deployer), TeamAudit, Cheap, apps::consent::add, "Accept a risk")
+            .note("A refusal names the risk and the subject in `detail.consent`.")
+            .takes::<api::NewConsent>()
+            .returns::<api::Consent>(),
+        delete("/apps/{app}/consents/{risk}", App(Deployer), TeamAudit, Cheap, apps::consent::remove, "Remove the consents to a risk")
+            .returns::<Vec<api::Consent>>(),
         get("/events", Authenticated, Unaudited, Cheap, events::list_or_stream, "List or stream events")
             .note("Returns a list, newest first, if `Accept` is exactly `application/json`.")
             .filtered()

@@ -62,6 +62,9 @@ fn apps() -> Vec<Case> {
         case("GET /app-statuses", Viewer),
         case("POST /apps/$app/meta", Deployer).body(r#"{"meta": {"a": "b"}}"#),
         case("POST /apps/$app/rename", Admin).body(r#"{"name": "renamed"}"#),
+        case("GET /apps/$app/consents", Viewer),
+        case("POST /apps/$app/consents", Deployer).body(r#"{"risk": "public-site"}"#),
+        case("DELETE /apps/$app/consents/temporary-sqlite", Deployer),
     ]
 }
 
@@ -560,6 +563,7 @@ fn cluster() -> Vec<Case> {
         case("GET /hosts", ClusterAdmin),
         case("GET /doctor", ClusterAdmin),
         case("GET /plain-http-clients", ClusterAdmin),
+        case("GET /unsafe-apps", ClusterAdmin),
         case("GET /exposed-databases", ClusterAdmin),
         case("GET /metrics", Viewer),
         case("GET /metrics/apps", Viewer),

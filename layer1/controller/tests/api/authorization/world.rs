@@ -322,6 +322,7 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
          VALUES ('$drain', '$app_id', 'json', 'https://198.51.100.8/{PROVIDER_PASSWORD}')"
     );
     server.sql(&fill_with(&drain, objects)).await;
+    call("POST /apps/$app/consents", json!({"risk": "temporary-sqlite"})).await;
     let schedule = r#"
         INSERT INTO schedules (id, app_id, settings, from_app_json, is_paused) VALUES ('$schedule', '$app_id',
             '{"schedule": "@daily", "command": "report SECRET-$app-cron", "concurrency_policy": "allow"}', false, true);

@@ -125,6 +125,7 @@ pub(super) fn offer(page: &AppPage, failure: &Failure, build: Option<&Build>) ->
         | FailureKind::CommandNotFound
         | FailureKind::Crash
         | FailureKind::NotStarted
+        | FailureKind::ConsentRequired
         | FailureKind::Other => build.and_then(|build| retry(page, build)),
     };
     Vec::from_iter(fix)

@@ -89,6 +89,8 @@ pub(super) const ROUTES: &[(&str, &str, Effect)] = &[
         "/apps/{app}/promote",
         Destructive(|app| vec![(app.path("/promote"), json!({"from": "router"}))]),
     ),
+    ("POST", "/apps/{app}/consents", CREATES),
+    ("DELETE", "/apps/{app}/consents/{risk}", Safe("it stops nothing that is running")),
     ("POST", "/apps/{app}/gc", Safe("it keeps current and running releases")),
     ("PUT", "/apps/{app}/formations/{release}", Destructive(formations)),
     ("DELETE", "/apps/{app}/formations/{release}", Destructive(formation_deletion)),

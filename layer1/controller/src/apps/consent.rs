@@ -1,0 +1,89 @@
+//! The endpoints of an app's consents, and the refusal that asks for one.
+//!
+//! A consent gives no right. It only lifts a refusal, and what was refused still needs its own role.
+
+use axum::extract::Path;
+use controller_api::{App, Consent, ConsentRequired, NewConsent, Risk};
+use kit_http::{ApiError, Json};
+
+use crate::apps::author::Author;
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::request::JsonBody;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::Change;
+
+const MAX_CONSENTS: usize = 100;
+/// In bytes.
+const MAX_SUBJECT: usize = 300;
+
+/// The error for what needs a consent that the app lacks. It ends with the command that gives the consent.
+pub(crate) fn refusal(app: &App, risk: Risk, subject: &str, problem_and_fix: &str) -> Error {
+    let required = ConsentRequired { app: app.name.clone(), risk, subject: subject.to_owned() };
+    required.error(problem_and_fix).into()
+}
+
+/// `GET /apps/A/consents`
+pub(crate) async fn list(
+    controller: Controller,
+    Path(app): Path<String>,
+) -> Result<Json<Vec<Consent>>> {
+    let client = controller.client().await?;
+    let app = store::apps::find_id(&client, &app).await?;
+    store::consents::of_app(&client, &app).await.map(Json)
+}
+
+/// `POST /apps/A/consents`
+pub(crate) async fn add(
+    controller: Controller,
+    author: Author,
+    Path(app): Path<String>,
+    JsonBody(new): JsonBody<NewConsent>,
+) -> Result<Json<Consent>> {
+    let NewConsent { risk, subject } = new;
+    if subject.len() > MAX_SUBJECT || subject.contains(char::is_control) {
+        let problem = format!("must be one line of at most {MAX_SUBJECT} bytes");
+        return Err(Error::field("subject", problem));
+    }
+
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
+    store::apps::lock(&change, &app).await?;
+    store::consents::add(&change, &app, risk, &subject, &author.name()).await?;
+    let consents = store::consents::of_app(change.tx(), &app).await?;
+    if consents.len() > MAX_CONSENTS {
+        return Err(Error::invalid(format!("an app can have at most {MAX_CONSENTS} consents")));
+    }
+
+    audit::note("risk", risk);
+    audit::note("subject", Some(&subject).filter(|subject| !subject.is_empty()));
+    change.commit().await?;
+    let is_added = |consent: &Consent| consent.risk == risk && consent.subject == subject;
+    consents.into_iter().find(is_added).map(Json).ok_or(Error::NotFound)
+}
+
+/// `DELETE /apps/A/consents/RISK`
+pub(crate) async fn remove(
+    controller: Controller,
+    Path((app, risk)): Path<(String, String)>,
+) -> Result<Json<Vec<Consent>>> {
+    let mut client = controller.client().await?;
+    let change = Change::begin(&mut client).await?;
+    let app = store::apps::find_id(change.tx(), &app).await?;
+    let mut removed = store::consents::of_app(change.tx(), &app).await?;
+    removed.retain(|consent| consent.risk.as_str() == risk);
+    let Some(risk) = removed.first().map(|consent| consent.risk) else {
+        let text = format!("the app has no consent to {risk:?}");
+        return Err(ApiError::object_not_found(text).into());
+    };
+
+    store::consents::remove(&change, &app, risk).await?;
+    let mut subjects = Vec::from_iter(removed.iter().map(|consent| consent.subject.as_str()));
+    subjects.retain(|subject| !subject.is_empty());
+    audit::note("risk", risk);
+    audit::note("subject", Some(subjects.join(", ")).filter(|text| !text.is_empty()));
+    change.commit().await?;
+    Ok(Json(removed))
+}
