@@ -238,6 +238,9 @@ pub struct VolumeReq {
     /// Jobs cannot write to the shared volume.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub read_only: bool,
+    /// The user has chosen a separate volume for each job. With neither this nor a name, the process type is limited to one job.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
+    pub per_job: bool,
 }
 
 /// What the deletion of a release took away.

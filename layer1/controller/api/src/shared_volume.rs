@@ -8,11 +8,13 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::wire::absent;
-use crate::{ProcessType, Release, Volume, VolumeError, VolumeReq, VolumeState};
+use crate::{ProcessType, Release, Volume, VolumeError, VolumeName, VolumeReq, VolumeState};
 
 /// The most shared volumes that an app owns, and that a release mounts.
 pub const MAX_SHARED_VOLUMES: usize = 64;
 const MAX_NAME: usize = 128;
+/// The limit of a name of the form `TYPE:PATH`.
+const MAX_DEFAULT_NAME: usize = 1024;
 
 /// A shared volume that a process type is to mount.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -54,11 +56,16 @@ pub struct ClaimedVolumes {
 /// Validates the name of a shared volume.
 ///
 /// # Errors
-/// If Docker would not accept it either, or it is too long.
+/// If it is neither a name that Docker accepts nor `TYPE:PATH`, or it is too long.
 pub fn check_volume_name(name: &str) -> Result<(), VolumeError> {
-    let is_allowed = |it: char| it.is_ascii_alphanumeric() || "_.-".contains(it);
+    if VolumeName::split(name).is_some()
+        && name.len() <= MAX_DEFAULT_NAME
+        && !name.contains(char::is_control)
+    {
+        return Ok(());
+    }
     let has_start = name.starts_with(|it: char| it.is_ascii_alphanumeric());
-    if has_start && name.len() <= MAX_NAME && name.chars().all(is_allowed) {
+    if has_start && name.len() <= MAX_NAME && name.chars().all(is_name_character) {
         return Ok(());
     }
     let message = format!(
@@ -68,9 +75,29 @@ pub fn check_volume_name(name: &str) -> Result<(), VolumeError> {
     Err(VolumeError { message, hint: None })
 }
 
+fn is_name_character(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "_.-".contains(character)
+}
+
 impl VolumeReq {
     pub fn is_shared(&self) -> bool {
         !self.name.is_empty()
+    }
+
+    /// Whether it is persistent, and nobody has chosen whether jobs share it.
+    pub fn is_undecided(&self) -> bool {
+        !self.is_shared() && !self.per_job && !self.delete_on_stop
+    }
+
+    /// Whether the volume has the requested name. A request without a name, or with `TYPE:PATH` as its name, also means
+    /// the volume that was created at that place and has been named since, so that a rollback keeps the data.
+    pub fn refers_to(&self, process_type: &str, volume: &Volume) -> bool {
+        if self.is_shared() {
+            volume.name == self.name
+                || VolumeName::split(&self.name).is_some_and(|name| name.is_of(volume))
+        } else {
+            !self.delete_on_stop && volume.job_type == process_type && volume.path == self.path
+        }
     }
 
     /// The ID of the app that owns the volume, for a request in a stored release of `app`.
@@ -78,24 +105,19 @@ impl VolumeReq {
         if self.app.is_empty() { app.as_str() } else { &self.app }
     }
 
-    /// The shared volume that a process type of `app` gets for this request, if it exists. A request without a name gets
-    /// the volume that was the type's own before it was shared, so that a rollback keeps the data.
+    /// The shared volume that a process type of `app` gets for this request, if it exists.
     pub fn find_shared<'a>(
         &self,
         app: &AppId,
         process_type: &str,
         volumes: impl IntoIterator<Item = &'a Volume>,
     ) -> Option<&'a Volume> {
-        volumes.into_iter().find(|volume| {
-            let is_meant = if self.is_shared() {
-                volume.name == self.name
-            } else {
-                !self.delete_on_stop && volume.job_type == process_type && volume.path == self.path
-            };
-            is_meant
-                && volume.is_shared()
+        let found = volumes.into_iter().filter(|volume| {
+            volume.is_shared()
                 && volume.app.as_ref().is_some_and(|owner| owner.as_str() == self.owner(app))
-        })
+                && self.refers_to(process_type, volume)
+        });
+        found.min_by_key(|volume| volume.name != self.name)
     }
 
     /// How a host mounts `volume` for this request.
@@ -139,6 +161,15 @@ impl Release {
         })
     }
 
+    /// The volumes that limit their process types to one job, and whose paths one-off jobs cannot write to.
+    pub fn undecided_volumes(&self) -> impl Iterator<Item = VolumeName> {
+        let placed = self.processes.iter().filter(|(_, process)| !process.omni);
+        placed.flat_map(|(process_type, process)| {
+            let undecided = process.volumes.iter().filter(|volume| volume.is_undecided());
+            undecided.map(move |volume| VolumeName::new(process_type, &volume.path))
+        })
+    }
+
     /// Turns requests for other apps' volumes into requests for volumes of this app, for a copy of the app that is not
     /// in their group. Returns their paths as `TYPE:PATH`.
     pub fn detach_foreign_volumes(&mut self) -> Vec<String> {
@@ -151,7 +182,7 @@ impl Release {
                     .chars()
                     .take(8)
                     .chain(['-'])
-                    .chain(volume.name.chars())
+                    .chain(volume.name.chars().filter(|character| is_name_character(*character)))
                     .take(MAX_NAME)
                     .collect();
                 detached.push(format!("{name}:{}", volume.path));

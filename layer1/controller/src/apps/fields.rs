@@ -146,8 +146,16 @@ pub fn restricted_in_process(
         stop_timeout: _,
     } = process;
     // `volumes::requests` checks the owner.
-    for VolumeReq { path: _, size: _, delete_on_stop: _, name: _, app: _, read_only: _ } in volumes
-    {
+    for volume in volumes {
+        let VolumeReq {
+            path: _,
+            size: _,
+            delete_on_stop: _,
+            name: _,
+            app: _,
+            read_only: _,
+            per_job: _,
+        } = volume;
     }
     let is_default =
         |name: &String| DEFAULT_CAPABILITIES.contains(&name.strip_prefix("CAP_").unwrap_or(name));

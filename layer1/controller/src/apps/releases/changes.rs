@@ -168,7 +168,7 @@ pub(crate) fn shared_request(
 ) -> controller_api::VolumeReq {
     let controller_api::SharedVolume { name, app, size, read_only } = shared.clone();
     let path = path.to_owned();
-    controller_api::VolumeReq { path, size, delete_on_stop: false, name, app, read_only }
+    controller_api::VolumeReq { path, size, name, app, read_only, ..Default::default() }
 }
 
 /// The warning for a job's own volume at a path where another process type has a volume.
