@@ -24,6 +24,7 @@ pub(super) mod store;
 mod teams;
 #[cfg(test)]
 mod tests;
+mod unsafe_apps;
 mod versions;
 
 use super::finding::Finding;
@@ -33,7 +34,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 19] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 20] = [
         hold::findings,
         hosts::findings,
         machines::findings,
@@ -50,6 +51,7 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         routes::findings,
         certificates::findings,
         jobs::findings,
+        unsafe_apps::findings,
         backups::findings,
         receivers::findings,
         plain_http::findings,
