@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::response::{IntoResponse, Response};
-use controller_api::Denial;
+use controller_api::{ConsentRequired, Denial};
 use http::header::RETRY_AFTER;
 use http::{HeaderName, StatusCode};
 use kit_http::ClientError;
@@ -39,6 +39,7 @@ impl Error {
     /// For `map_err`: shows the controller's objection to a value at this field.
     pub(crate) fn at(field: &str) -> impl Fn(ClientError) -> Self {
         move |error| match error.api() {
+            Some(api) if ConsentRequired::from_error(api).is_some() => error.into(),
             Some(api) if matches!(api.status().as_u16(), 400 | 404 | 409 | 412) => {
                 Self::field(field, sentence(&api.message))
             }
@@ -56,6 +57,12 @@ impl Error {
             | Self::NotFound
             | Self::Internal => None,
         }
+    }
+
+    /// The consent that would allow the request.
+    pub(crate) fn required_consent(&self) -> Option<ConsentRequired> {
+        let Self::Controller(error) = self else { return None };
+        ConsentRequired::from_error(error.api()?)
     }
 
     pub(crate) fn status(&self) -> StatusCode {

@@ -15,7 +15,7 @@ use http::request::Parts;
 use crate::action::{Fields, Secret};
 use crate::error::{Error, Result};
 use crate::navigation::{self, Navigation};
-use crate::ui::{Command, Confirmation, Form};
+use crate::ui::{Command, Confirmation, ConsentForm, Form};
 use crate::visitor::Api;
 use crate::{Site, cookies, dispatch, security};
 
@@ -84,6 +84,12 @@ impl PublicPage {
     pub(crate) fn unshown_failure(&self) -> Option<String> {
         let failure = self.failure().filter(|_| !self.is_failure_shown.load(Ordering::Relaxed));
         failure.map(|failure| failure.error.message())
+    }
+
+    /// The dialog that offers to accept the risk for which the posted form was refused.
+    pub(crate) fn consent_dialog(&self) -> Option<ConsentForm<'_>> {
+        let error = &self.failure()?.error;
+        Some(ConsentForm::new(self, error.required_consent()?, error.message()))
     }
 
     pub(crate) fn draft(&self) -> Option<&str> {

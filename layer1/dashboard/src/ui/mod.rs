@@ -4,6 +4,7 @@ pub(crate) mod ansi;
 pub(crate) mod chart;
 pub(crate) mod command;
 mod confirmation;
+mod consent;
 mod field;
 mod form;
 pub(crate) mod text;
@@ -18,6 +19,7 @@ pub(crate) use ansi::{Span, styled};
 pub(crate) use chart::{Chart, Range, Unit};
 pub(crate) use command::Command;
 pub(crate) use confirmation::Confirmation;
+pub(crate) use consent::ConsentForm;
 pub(crate) use field::Field;
 pub(crate) use form::Form;
 pub(crate) use text::{

@@ -1,7 +1,8 @@
 //! The banners of failed builds, and their fixes.
 
 use controller_api::{
-    BuildOutcome, BuildQueue, BuildReport, Client, Failure, FailureKind, GitSource, NewBuild,
+    BuildOutcome, BuildQueue, BuildReport, Client, ConsentRequired, Failure, FailureKind,
+    GitSource, NewBuild, Risk,
 };
 use fixture::On;
 
@@ -65,6 +66,29 @@ async fn each_cause_is_named_and_its_fix_builds_again() {
     assert_eq!(release["processes"]["slugbuilder"]["resources"]["memory"]["limit"], 3_i64 << 30);
     let old = deployer.get("/apps/shop/builds/1").await.body;
     assert!(old.contains("has been deployed again") && !old.contains("fix/directory"), "{old}");
+}
+
+#[tokio::test]
+async fn the_risk_of_a_refused_build_is_accepted_and_its_consent_removed() {
+    let site = Site::start().await;
+    let api = site.cluster.api();
+    site.cluster.post("/apps", r#"{"name": "shop"}"#).await;
+    let deployer = site.login("ada", "deployer", On::App("shop")).await;
+    let git = Some(GitSource::parse(URL));
+    api.create_build("shop", &NewBuild { git, ..NewBuild::default() }).await.unwrap();
+    let risk = Risk::PublicSite;
+    let required = ConsentRequired { app: "shop".to_owned(), risk, subject: "<b>".to_owned() };
+    fail(&api, required.failure("the site is public", "add a password")).await;
+    let page = deployer.get("/apps/shop/builds/1").await.body;
+    assert!(page.contains("Accept this risk") && page.contains("1/fix/consent"), "{page}");
+
+    let accepted = deployer.post("/apps/shop/builds/1/fix/consent", &[]).await;
+    assert_eq!(accepted.location, "/apps/shop/builds/2", "{accepted:?}");
+    let remove = "/apps/shop/consents/public-site/remove";
+    let page = deployer.get("/apps/shop/settings").await.body;
+    assert!(page.contains("public-site &#60;b") && page.contains(remove), "{page}");
+    assert_eq!(deployer.post(remove, &[]).await.status, 303);
+    assert_eq!(api.consents("shop").await.unwrap(), []);
 }
 
 #[tokio::test]

@@ -6,8 +6,9 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::Path;
 use controller_api::{
-    AppSetup, Build, BuildKind, Client, DatabaseEngine, EnvChange, Failure, FailureKind, GitSource,
-    LimitsChange, PROJECT_PATH, ReleaseChange, ResourceKind, Resources, parse_limit,
+    AppSetup, Build, BuildKind, Client, ConsentRequired, DatabaseEngine, EnvChange, Failure,
+    FailureKind, GitSource, LimitsChange, PROJECT_PATH, ReleaseChange, ResourceKind, Resources,
+    parse_limit,
 };
 use kit_http::routing::post;
 use kit_units::format_size;
@@ -99,6 +100,14 @@ pub(super) fn offer(page: &AppPage, failure: &Failure, build: Option<&Build>) ->
             .map(|action| limit(page, failure, action, (BUILD_TYPE, ResourceKind::Memory))),
         FailureKind::BuildDiskFull => of_build("fix/disk")
             .map(|action| limit(page, failure, action, (BUILD_TYPE, ResourceKind::TempDisk))),
+        FailureKind::ConsentRequired => {
+            lasting_consent(failure).zip(of_build("fix/consent")).map(|(required, action)| {
+                let command = page.command("consent add").arg(required.risk);
+                let subject = &required.subject;
+                let command = if subject.is_empty() { command } else { command.arg(subject) };
+                Fix::new(action, "Accept this risk", command)
+            })
+        }
         // Another attempt would fail in the same way, so the page links to the source instead.
         FailureKind::RepositoryNotFound
         | FailureKind::BranchNotFound
@@ -125,10 +134,14 @@ pub(super) fn offer(page: &AppPage, failure: &Failure, build: Option<&Build>) ->
         | FailureKind::CommandNotFound
         | FailureKind::Crash
         | FailureKind::NotStarted
-        | FailureKind::ConsentRequired
         | FailureKind::Other => build.and_then(|build| retry(page, build)),
     };
     Vec::from_iter(fix)
+}
+
+/// The app's code can write a build's report, so the report cannot ask for what other operations rely on.
+fn lasting_consent(failure: &Failure) -> Option<&ConsentRequired> {
+    failure.consent.as_ref().filter(|required| !required.risk.is_single_use())
 }
 
 /// Builds the latest state of the same source.
@@ -239,6 +252,10 @@ async fn fix_build(
     match what.as_str() {
         "variables" => setup.env = read_variables(&fields)?,
         "database" => setup.databases.push(failure.provider.clone()),
+        "consent" => {
+            let required = lasting_consent(failure).ok_or(Error::NotFound)?;
+            api.add_consent(&app, required.risk, &required.subject).await?;
+        }
         "memory" | "disk" => {
             let kind = if what == "disk" { ResourceKind::TempDisk } else { ResourceKind::Memory };
             let limits = read_limit(&fields, kind)?;

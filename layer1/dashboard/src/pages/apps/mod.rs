@@ -1,6 +1,7 @@
 //! The central pages: the list of apps, creating and deploying one, and its overview and configuration.
 
 mod build;
+mod consents;
 mod create;
 mod deployments;
 mod domains;
@@ -35,6 +36,7 @@ use crate::ui::{self, Badge, Tone};
 pub(super) fn routes() -> Routes {
     let routes = [
         build::routes(),
+        consents::routes(),
         create::routes(),
         deployments::routes(),
         domains::routes(),

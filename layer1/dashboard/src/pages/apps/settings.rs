@@ -6,9 +6,9 @@ use askama::Template;
 use axum::Router;
 use axum::extract::Path;
 use controller_api::{
-    AppInfo, AppUpdate, Deployment, HealthCheck, LimitError, LimitsChange, META_DEPLOY_BATCH_SIZE,
-    MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role, RunSetting, RunSettingsChange,
-    Strategy, command_text, parse_limit,
+    AppInfo, AppUpdate, Consent, Deployment, HealthCheck, LimitError, LimitsChange,
+    META_DEPLOY_BATCH_SIZE, MaintenanceUpdate, ProcessType, ResourceKind, Resources, Role,
+    RunSetting, RunSettingsChange, Strategy, command_text, parse_limit,
 };
 use kit_http::routing::{get, post};
 use kit_units::format_size;
@@ -185,6 +185,11 @@ impl SettingsPage {
 
     fn batch_size(&self) -> &str {
         self.page.app.meta.get(META_DEPLOY_BATCH_SIZE).map_or("", String::as_str)
+    }
+
+    /// No group is empty.
+    fn consents_by_risk(&self) -> Vec<&[Consent]> {
+        self.info.consents.chunk_by(|one, next| one.risk == next.risk).collect()
     }
 
     /// What a deletion destroys, and what it does to other apps.
