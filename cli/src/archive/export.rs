@@ -48,6 +48,11 @@ pub(crate) async fn collect(
     if !policies.is_empty() {
         parts.add_json(format::SCALING, &policies)?;
     }
+    let mut consents = controller.consents(name).await?;
+    consents.retain(|consent| !consent.risk.is_single_use());
+    if !consents.is_empty() {
+        parts.add_json(format::CONSENTS, &consents)?;
+    }
     add_drains(controller, name, &mut parts, context).await?;
     let release: Option<Lossless<Release>> = optional(controller.app_release_as(name).await)?;
     if let Some(mut release) = release {

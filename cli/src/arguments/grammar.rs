@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, Command};
 use super::options;
 
 /// The commands that list without a subcommand and declare no `list`. Theirs is removed before the words are parsed.
-const LISTINGS: &str = "access,apps,backup,backup restores,build,check,cluster,cluster egress,cluster log-sink,deployment,drain,env,\
+const LISTINGS: &str = "access,apps,backup,backup restores,build,check,cluster,cluster egress,cluster log-sink,consent,deployment,drain,env,\
     env shared,file,group,host-alias,limit,meta,mysql settings,operation,pg backups,pg settings,port,preview env,process,provider,quota,release,\
     resource,resource operations,resource servers,route,stop-timeout,team,token,trust,user,user invitations,volume";
 

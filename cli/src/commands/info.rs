@@ -140,6 +140,9 @@ fn details(info: &AppInfo) -> String {
     if !aliases.is_empty() {
         rows("Host aliases:", aliases);
     }
+    if !info.consents.is_empty() {
+        rows("Consents:", info.consents.iter().map(ToString::to_string).collect());
+    }
     if !info.app.team.is_empty() {
         rows("Team:", vec![info.app.team.clone()]);
     }

@@ -10,6 +10,7 @@ mod check;
 pub(crate) mod cluster;
 mod completion;
 pub(crate) mod compose;
+mod consent;
 mod create;
 mod cron;
 mod dashboard;
@@ -186,6 +187,7 @@ commands! {
         Limit limit "limit" "manage resource limits";
         Check check "check" "manage health checks";
         StopTimeout stop_timeout "stop-timeout" "manage how long jobs may take to stop";
+        Consent consent "consent" "accept a risk that was refused";
     }
     "Routing" {
         Route route "route" "manage domains, certificates and public ports";

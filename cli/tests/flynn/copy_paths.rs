@@ -12,9 +12,10 @@ use serde_json::json;
 use crate::demo::{Demo, text};
 
 /// Each table, and the ID of the app that its row `t` belongs to.
-const TABLES: [(&str, &str); 8] = [
+const TABLES: [(&str, &str); 9] = [
     ("apps", "t.id::text"),
     ("routes", "split_part(t.parent_ref, '/', 3)"),
+    ("consents", "t.app_id::text"),
     ("drains", "t.app_id::text"),
     ("formations", "t.app_id::text"),
     ("maintenance", "t.app_id::text"),
@@ -24,17 +25,18 @@ const TABLES: [(&str, &str); 8] = [
 ];
 
 /// Columns that are not settings, with the reason.
-const NOT_SETTINGS: [(&str, &str); 6] = [
+const NOT_SETTINGS: [(&str, &str); 7] = [
     ("apps.deleted_at routes.deleted_at formations.deleted_at", "deleted rows are not copied"),
     ("routes.parent_ref", "it is the app's ID"),
     ("routes.shadowed drains.sink", "only rows of earlier versions and of the cluster have them"),
     ("routes.replaces_upload", "it describes a certificate request in progress"),
+    ("consents.expires_at", "only single-use consents have it, and they are not copied"),
     ("formations.served", "it orders the app's own deployments"),
     ("scaling_policies.sleeping scaling_policies.held_services", "they describe running jobs"),
 ];
 
 /// Paths, the columns or whole tables that they do not carry, and the reason.
-const OMITTED: [(&str, &str, &str); 16] = [
+const OMITTED: [(&str, &str, &str); 17] = [
     ("clone restore import preview", "apps.former_names", "they stay reserved for the original"),
     (
         "clone restore import preview",
@@ -49,6 +51,7 @@ const OMITTED: [(&str, &str, &str); 16] = [
     ("clone restore import", "routes.restricted", "it depends on who adds the route"),
     ("clone restore import preview", "preview_variables", "the copy is not connected to a forge"),
     ("import", "apps.team", "the importer chooses it"),
+    ("import", "consents.author", "the importer accepts the risk"),
     ("import", "apps.tags formations.tags", "the hosts of another cluster have other tags"),
     ("import", "apps.processes", "an export has only the counts of the release's process types"),
     (
@@ -97,6 +100,7 @@ async fn read(demo: &Demo, apps: &[&str], domains: &str) -> Values {
     for (table, owner) in TABLES {
         let filter = match table {
             "routes" => format!("AND domain LIKE '{domains}'"),
+            "consents" if apps == ["demo"] => "AND expires_at IS NULL".to_owned(),
             _ => String::new(),
         };
         for row in client.query(columns, &[&table]).await.unwrap() {
@@ -162,6 +166,8 @@ async fn configure(demo: &Demo) {
              log_requests = true, settings = '{{"allow": ["192.0.2.0/24"], "hsts": 60}}', restricted = true,
              rate_limit = '5/s', compress = true WHERE domain = '{own}' AND path = '/';
            UPDATE routes SET settings = '{{}}' WHERE domain = 'store.test';
+           INSERT INTO consents VALUES ('{id}', 'public-site', 'static.json', 'ann', now(), NULL),
+             ('{id}', 'detach-data', 'once', 'ann', now(), now() + interval '1 day');
            INSERT INTO maintenance VALUES ('{id}', now(), '<p>Back soon</p>');
            INSERT INTO scaling_policies (app_id, type, sleep_after, min_count, max_count, target_requests, target_cpu)
              VALUES ('{id}', 'web', 3600000000000, 1, 3, 20, 70)"#
@@ -256,6 +262,9 @@ async fn every_column_is_carried_or_listed_as_omitted_by_every_path() {
 
     let mut mistakes = Vec::new();
     for (path, copy) in &copies {
+        if *path != "rename" && copy["consents.risk"].contains("detach-data") {
+            mistakes.push(format!("{path} carries a single-use consent"));
+        }
         for (column, values) in &original {
             let omission = OMITTED.iter().find(|it| lists(it.0, path) && lists(it.1, column));
             let copied = &copy[column];

@@ -21,6 +21,7 @@ mod completion;
 mod compose;
 mod compose_docker;
 mod compose_model;
+mod consents;
 mod continuous_backups;
 mod control_characters;
 mod controller;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command_text::needs_shell;
 use crate::names::text_enum;
-use crate::{Failure, FailureKind, Timestamp};
+use crate::{Failure, FailureKind, Role, Timestamp};
 
 /// The member of an error's `detail` that has the [`ConsentRequired`].
 const DETAIL: &str = "consent";
@@ -28,6 +28,13 @@ impl Risk {
     /// Whether the operation that relies on a consent uses it up. Such a consent also expires after a day.
     pub fn is_single_use(self) -> bool {
         matches!(self, Self::IncompleteRestore | Self::UnverifiedServer | Self::DetachData)
+    }
+
+    /// The role on the app that may accept it. That is a deployer wherever one can cause the same harm anyway, by pushing
+    /// code or with the app's database password. Only admins can request what the other risks refuse.
+    pub fn role(self) -> Role {
+        let needs_admin = matches!(self, Self::SharedDatabaseServer | Self::UnverifiedServer);
+        if needs_admin { Role::Admin } else { Role::Deployer }
     }
 
     /// What the user accepts, in one line.
@@ -53,6 +60,15 @@ pub struct Consent {
     /// Who accepted it.
     pub author: String,
     pub created_at: Option<Timestamp>,
+}
+
+impl std::fmt::Display for Consent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.subject.as_str() {
+            "" => write!(f, "{}", self.risk),
+            subject => write!(f, "{} {subject}", self.risk),
+        }
+    }
 }
 
 /// A request to accept a risk.

@@ -23,6 +23,8 @@ pub const SCHEDULES: &str = "schedules.json";
 pub const SCALING: &str = "scaling.json";
 /// The drains, without their secrets.
 pub const DRAINS: &str = "drains.json";
+/// The consents that are not single-use.
+pub const CONSENTS: &str = "consents.json";
 /// The names of the variables that the export has left out.
 pub const WRITE_ONLY: &str = "write-only.json";
 /// Only the archive of a compose project has it.

@@ -9,12 +9,13 @@ use kit_http::{ApiError, Json};
 use crate::apps::author::Author;
 use crate::error::{Error, Result};
 use crate::identity::audit;
+use crate::identity::auth::Caller;
 use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
 
-const MAX_CONSENTS: usize = 100;
+pub(crate) const MAX_CONSENTS: usize = 100;
 /// In bytes.
 const MAX_SUBJECT: usize = 300;
 
@@ -22,6 +23,14 @@ const MAX_SUBJECT: usize = 300;
 pub(crate) fn refusal(app: &App, risk: Risk, subject: &str, problem_and_fix: &str) -> Error {
     let required = ConsentRequired { app: app.name.clone(), risk, subject: subject.to_owned() };
     required.error(problem_and_fix).into()
+}
+
+pub(crate) fn check_subject(subject: &str) -> Result<()> {
+    if subject.len() > MAX_SUBJECT || subject.contains(char::is_control) {
+        let problem = format!("must be one line of at most {MAX_SUBJECT} bytes");
+        return Err(Error::field("subject", problem));
+    }
+    Ok(())
 }
 
 /// `GET /apps/A/consents`
@@ -37,20 +46,18 @@ pub(crate) async fn list(
 /// `POST /apps/A/consents`
 pub(crate) async fn add(
     controller: Controller,
+    caller: Caller,
     author: Author,
     Path(app): Path<String>,
     JsonBody(new): JsonBody<NewConsent>,
 ) -> Result<Json<Consent>> {
     let NewConsent { risk, subject } = new;
-    if subject.len() > MAX_SUBJECT || subject.contains(char::is_control) {
-        let problem = format!("must be one line of at most {MAX_SUBJECT} bytes");
-        return Err(Error::field("subject", problem));
-    }
+    check_subject(&subject)?;
 
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
-    store::apps::lock(&change, &app).await?;
+    caller.require(&store::apps::lock(&change, &app).await?, risk.role())?;
     store::consents::add(&change, &app, risk, &subject, &author.name()).await?;
     let consents = store::consents::of_app(change.tx(), &app).await?;
     if consents.len() > MAX_CONSENTS {

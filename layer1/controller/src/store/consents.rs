@@ -24,6 +24,13 @@ pub(crate) async fn of_app(db: &impl Db, app: &AppId) -> Result<Vec<Consent>> {
     Ok(consents.into_iter().flatten().collect())
 }
 
+/// Those that a copy of the app gets.
+pub(crate) async fn lasting(db: &impl Db, app: &AppId) -> Result<Vec<Consent>> {
+    let mut consents = of_app(db, app).await?;
+    consents.retain(|consent| !consent.risk.is_single_use());
+    Ok(consents)
+}
+
 pub(crate) async fn has(db: &impl Db, app: &AppId, risk: Risk, subject: &str) -> Result<bool> {
     let query = "SELECT 1 FROM consents WHERE app_id = $1::text::uuid AND risk = $2 AND subject = $3 \
          AND (expires_at IS NULL OR expires_at > now())";
@@ -64,4 +71,9 @@ pub(crate) async fn add(
 pub(crate) async fn remove(change: &Change<'_>, app: &AppId, risk: Risk) -> Result<()> {
     let query = "DELETE FROM consents WHERE app_id = $1::text::uuid AND risk = $2";
     execute(change.tx(), query, params! { app.as_str(), risk.as_str() }).await
+}
+
+pub(super) async fn remove_single_use(change: &Change<'_>, app: &AppId) -> Result<()> {
+    let query = "DELETE FROM consents WHERE app_id = $1::text::uuid AND expires_at IS NOT NULL";
+    execute(change.tx(), query, &[&app.as_str()]).await
 }

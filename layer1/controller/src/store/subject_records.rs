@@ -9,7 +9,8 @@ use super::{Db, all, rows};
 use crate::error::Result;
 
 /// The tables whose rows belong to the app in their column `app_id`.
-pub(crate) const OF_APPS: [&str; 8] = [
+pub(crate) const OF_APPS: [&str; 9] = [
+    "consents",
     "drains",
     "formations",
     "maintenance",

@@ -40,6 +40,8 @@ pub(crate) async fn delete(change: &Change<'_>, name: &str) -> Result<()> {
 }
 
 pub(crate) async fn move_app(change: &Change<'_>, app: &AppId, team: &str) -> Result<()> {
+    // The former team gave them for operations of its own.
+    super::consents::remove_single_use(change, app).await?;
     let query = "UPDATE apps SET team = $2, updated_at = now() WHERE id = $1::text::uuid";
     execute(change.tx(), query, params! { app.as_str(), team }).await
 }

@@ -1,5 +1,5 @@
 //! Describes the app of a preview in the saved form, and creates it. Of the parent it gets only the team, the preview
-//! variables, whether it is private and whether its default route compresses.
+//! variables, its consents, whether it is private and whether its default route compresses.
 
 use std::time::Duration;
 
@@ -102,6 +102,8 @@ async fn plan(
         let policy = ScalingPolicy { sleep_after: Some(SLEEP_AFTER.into()), autoscale: None };
         saved.policies.insert("web".to_owned(), policy);
     }
+    // Its builds would otherwise be refused.
+    saved.consents = store::consents::lasting(db, &parent_id).await?;
     saved.release = Some(release);
     plan.apps.push(saved);
     Ok(plan)

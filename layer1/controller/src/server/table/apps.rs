@@ -51,7 +51,7 @@ pub(super) fn rows() -> Vec<Row> {
         get("/apps/{app}/consents", App(Viewer), Unaudited, Cheap, apps::consent::list, "List an app's consents")
             .returns::<Vec<api::Consent>>(),
         post("/apps/{app}/consents", App(Deployer), TeamAudit, Cheap, apps::consent::add, "Accept a risk")
-            .note("A refusal names the risk and the subject in `detail.consent`.")
+            .note("A refusal names the risk and the subject in `detail.consent`. Some risks need the role admin.")
             .takes::<api::NewConsent>()
             .returns::<api::Consent>(),
         delete("/apps/{app}/consents/{risk}", App(Deployer), TeamAudit, Cheap, apps::consent::remove, "Remove the consents to a risk")

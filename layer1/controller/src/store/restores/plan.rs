@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 
 use controller_api::write_only::Values;
 use controller_api::{
-    App, Artifact, NewSchedule, ProcessCounts, ProcessTags, Release, Resource, Route, SavedVolume,
-    ScalingPolicy,
+    App, Artifact, Consent, NewSchedule, ProcessCounts, ProcessTags, Release, Resource, Route,
+    SavedVolume, ScalingPolicy,
 };
 use kit_ids::{AppId, OperationId, ResourceId, VolumeId};
 use serde::{Deserialize, Serialize};
@@ -53,6 +53,9 @@ pub(crate) struct SavedApp {
     pub(crate) is_in_maintenance: bool,
     #[serde(default)]
     pub(crate) router_log: bool,
+    /// Without single-use ones.
+    #[serde(default)]
+    pub(crate) consents: Vec<Consent>,
 }
 
 impl SavedApp {
@@ -74,6 +77,7 @@ impl SavedApp {
             maintenance_page: None,
             is_in_maintenance: false,
             router_log: false,
+            consents: Vec::new(),
         }
     }
 }

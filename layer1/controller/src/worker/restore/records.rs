@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chrono::{DateTime, Utc};
 use controller_api::{
-    App, Artifact, Autoscale, Certificate, HttpSettings, META_SYSTEM_IMAGE, ManagedCertificate,
-    Nanoseconds, NewSchedule, ProcessCounts, ProcessTags, Release, Resource, RestoreKind, Route,
-    RouteKind, SavedVolume, ScalingPolicy, Volume,
+    App, Artifact, Autoscale, Certificate, Consent, HttpSettings, META_SYSTEM_IMAGE,
+    ManagedCertificate, Nanoseconds, NewSchedule, ProcessCounts, ProcessTags, Release, Resource,
+    RestoreKind, Risk, Route, RouteKind, SavedVolume, ScalingPolicy, Volume,
 };
 use kit_backup::Backup;
 use kit_ids::ArtifactId;
@@ -226,7 +226,14 @@ fn read_app(row: &Row, rows: &Rows, files: &Rows) -> Step<SavedApp> {
         maintenance_page: own("maintenance").find_map(|row| row.get("page")).map(str::to_owned),
         is_in_maintenance: own("maintenance").any(|row| row.get("since").is_some()),
         router_log: row.flag("router_log"),
+        consents: own("consents").filter_map(lasting_consent).collect(),
     })
+}
+
+fn lasting_consent(row: &Row) -> Option<Consent> {
+    let risk = row.text("risk").parse::<Risk>().ok().filter(|risk| !risk.is_single_use())?;
+    let [subject, author] = ["subject", "author"].map(|column| row.text(column).to_owned());
+    Some(Consent { risk, subject, author, created_at: None })
 }
 
 fn release(row: &Row, rows: &Rows) -> Step<Release> {

@@ -1,7 +1,7 @@
 //! The settings of a restored app besides its release and routes. Those with outside effects are applied only on request, and an
 //! existing app loses none of its own. One that is refused is a warning, because the app works without it.
 
-use controller_api::{App, MaintenanceUpdate, NewSchedule, RestoreSetting};
+use controller_api::{App, Consent, MaintenanceUpdate, NewSchedule, RestoreSetting};
 use kit_ids::AppId;
 use timetable::MAX_SCHEDULES;
 
@@ -31,6 +31,12 @@ impl Switch<'_> {
             let changes =
                 Changes { meta, strategy, deploy_timeout: Some(saved.app.deploy_timeout) };
             store::apps::update(change, &id, &changes).await?;
+        }
+        // An existing app may have had a consent removed since the backup.
+        if self.is_new(&id) {
+            for Consent { risk, subject, author, .. } in &saved.consents {
+                store::consents::add(change, &id, *risk, subject, author).await?;
+            }
         }
         self.add_schedules(change, (&id, &app.name), saved).await?;
         self.add_drains(change, (&id, &app.name), saved).await?;

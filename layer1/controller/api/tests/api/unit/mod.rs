@@ -3,6 +3,7 @@
 mod architecture;
 mod client_path;
 mod command_text;
+mod consent;
 mod database_engine;
 mod deployment;
 mod env_file;

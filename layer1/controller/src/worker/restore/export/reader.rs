@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use controller_api::export::{self, AppArchive, ImportRequest};
 use controller_api::resource_variables::{self, Vars};
 use controller_api::{
-    App, Artifact, DatabaseEngine, Drain, Formation, LOCALE_VARIABLE, MAX_MAINTENANCE_PAGE,
-    MAX_SHARED_VOLUMES, META_COMPOSE_LINK, META_SYSTEM_IMAGE, NewDrain, Release, Resource,
-    SavedVolume, Volume,
+    App, Artifact, Consent, DatabaseEngine, Drain, Formation, LOCALE_VARIABLE,
+    MAX_MAINTENANCE_PAGE, MAX_SHARED_VOLUMES, META_COMPOSE_LINK, META_SYSTEM_IMAGE, NewDrain,
+    Release, Resource, SavedVolume, Volume,
 };
 use kit_artifact::Layer;
 use kit_ids::{AppId, ArtifactId, OperationId, VolumeId};
@@ -20,7 +20,7 @@ use serde_json::Value;
 use super::routes;
 use crate::apps::import_export::{self, upload::Image};
 use crate::apps::resources::{engines, operations};
-use crate::apps::{fields, releases, services, sizes, volumes};
+use crate::apps::{consent, fields, releases, services, sizes, volumes};
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
 use crate::integrations::compose;
@@ -316,6 +316,13 @@ impl<'a> Reader<'a> {
                  set --write-only`",
                 names.join(", ")
             ));
+        }
+        let consents: Vec<Consent> = archive.take(export::CONSENTS)?.unwrap_or_default();
+        check_count("consents for each app", consents.len(), consent::MAX_CONSENTS)?;
+        for exported in consents.into_iter().filter(|exported| !exported.risk.is_single_use()) {
+            consent::check_subject(&exported.subject).map_err(invalid(export::CONSENTS))?;
+            // Anybody can write an archive, so the importer is the one who accepts the risk.
+            saved.consents.push(Consent { author: self.caller.name(), ..exported });
         }
         let exported: Vec<Drain> = archive.take(export::DRAINS)?.unwrap_or_default();
         check_count("drains for each app", exported.len(), MAX_DRAINS)?;
