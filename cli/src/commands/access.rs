@@ -82,8 +82,11 @@ async fn remove(
     let mut inherited = controller.app_access(app).await?.grants;
     inherited.retain(|grant| grant.app.is_none() && grant.user.eq_ignore_ascii_case(email));
     let removed = controller.remove_app_access(app, email).await.map_err(Error::from);
-    if removed.is_ok() {
+    if let Ok(removed) = &removed {
         context.stderr(format!("Removed the role of {email} on {app}."))?;
+        for effect in removed.effects() {
+            context.stderr(effect)?;
+        }
     }
     for grant in inherited {
         let command = match &grant.team {
@@ -94,5 +97,5 @@ async fn remove(
         context
             .stderr(format!("warning: {email} is still {role}. To remove that role: {command}"))?;
     }
-    removed
+    removed.map(drop)
 }

@@ -51,7 +51,7 @@ pub(crate) enum Action {
         #[arg(long, value_name = "role", value_parser = account::app_role())]
         role: Role,
     },
-    /// Remove a member from a team, or remove a team that has no apps, groups or members
+    /// Remove a member from a team and its apps, or remove a team that has no apps, groups or members
     Remove {
         /// Skip the confirmation if removing the team destroys removed databases of other teams' apps
         #[arg(short, long)]
@@ -98,8 +98,10 @@ async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>
         Some(Action::Remove { team, email: Some(email), .. }) => {
             let removed = controller.remove_role(Some(&team), &email).await?;
             context.stderr(format!("Removed {email} from team {team}."))?;
+            for effect in removed.effects() {
+                context.stderr(effect)?;
+            }
             context.warn(removed.warnings)?;
-            warn_of_app_grants(&team, &email, controller, context).await?;
             context.stderr(
                 "hint: their schedules and detached jobs keep running, and they may know secrets: follow \
                  \"Remove a person\" in the manual's security model",
@@ -124,25 +126,6 @@ async fn delete(
     }
     result?;
     context.stderr(format!("Deleted team {team}."))
-}
-
-/// A former member keeps the roles on single apps of the team.
-async fn warn_of_app_grants(
-    team: &str,
-    email: &str,
-    controller: &Controller,
-    context: &mut Context<'_>,
-) -> Result<()> {
-    // The user or the team may no longer be visible.
-    let (Ok(user), Ok(team)) = (controller.user(email).await, controller.team(team).await) else {
-        return Ok(());
-    };
-    let apps = user.grants.iter().filter_map(|grant| grant.app.as_ref());
-    apps.filter(|app| team.apps.contains(app)).try_for_each(|app| {
-        context.stderr(format!(
-            "warning: {email} still has a role on {app}. To remove it: flynn -a {app} access remove {email}"
-        ))
-    })
 }
 
 fn details(team: &Team) -> String {

@@ -279,6 +279,24 @@ async fn roles_are_granted_and_removed() {
     let apps = demo.succeeds("apps").await.out;
     let teams: Vec<_> = apps.lines().filter_map(|line| line.rsplit(' ').next()).collect();
     assert_eq!(teams, ["TEAM", "shop", "default"]);
+
+    demo.grant(DEV, "admin", On::App("store")).await;
+    demo.grant(DEV, "viewer", On::App("demo")).await;
+    for (name, app) in [("ci", "store"), ("elsewhere", "demo")] {
+        let token = serde_json::json!({"name": name, "app": app, "role": "viewer"});
+        dev.post("/tokens", &token.to_string()).await.ok();
+    }
+    let lines = [
+        "2| Removed dev@example.com from team shop.",
+        "2| Also removed their roles on store.",
+        "2| Replace these where CI uses them, because they have lost their access: token \"ci\" of store.",
+        "2| hint: their schedules…",
+    ];
+    demo.check(&format!("team remove shop {DEV}"), 0, &lines).await;
+    assert_eq!(
+        (dev.get("/apps/store").await.status, dev.get("/apps/demo").await.status),
+        (404, 200)
+    );
 }
 
 #[tokio::test]

@@ -53,6 +53,30 @@ pub struct RemovedRole {
     /// How the user can get a role back, such as through a group of the identity provider.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The apps on which the user's own roles were removed with the role on their team.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub apps: Vec<String>,
+    /// The user's tokens, trust rules, deploy hooks and repository connections that have lost their access.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub credentials: Vec<Credential>,
+}
+
+impl RemovedRole {
+    /// Sentences about what was removed besides the role.
+    pub fn effects(&self) -> Vec<String> {
+        let mut effects = Vec::new();
+        if !self.apps.is_empty() {
+            effects.push(format!("Also removed their roles on {}.", self.apps.join(", ")));
+        }
+        if !self.credentials.is_empty() {
+            let labels = Vec::from_iter(self.credentials.iter().map(Credential::label));
+            effects.push(format!(
+                "Replace these where CI uses them, because they have lost their access: {}.",
+                labels.join(", ")
+            ));
+        }
+        effects
+    }
 }
 
 /// A role for a user whom the caller can see.
@@ -256,6 +280,17 @@ pub struct Credential {
 }
 
 impl Credential {
+    fn label(&self) -> String {
+        let mut label = self.title();
+        if !self.name.is_empty() {
+            label = format!("{label} {:?}", self.name);
+        }
+        match &self.app {
+            Some(app) => format!("{label} of {app}"),
+            None => label,
+        }
+    }
+
     /// The kind in words.
     pub fn title(&self) -> String {
         self.kind.replace('_', " ")

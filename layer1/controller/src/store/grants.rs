@@ -116,6 +116,31 @@ pub(crate) async fn delete(change: &Change<'_>, user: &str, scope: &Scope) -> Re
     execute(change.tx(), &query, params! { user, team, app }).await
 }
 
+/// Deletes what would leave a former member access to a team's apps: the user's grants on them, and the invitations to the
+/// team and its apps that the user has received or issued. Returns the apps of the grants.
+pub(crate) async fn leave_team(change: &Change<'_>, user: &str, team: &str) -> Result<Vec<String>> {
+    let query = "DELETE FROM invitations WHERE role IS NOT NULL \
+         AND (team = $2 OR app_id IN (SELECT id FROM apps WHERE apps.team = $2)) \
+         AND (inviter_id = $1::text::uuid OR email IN (SELECT email FROM users WHERE users.id = $1::text::uuid))";
+    execute(change.tx(), query, params! { user, team }).await?;
+
+    let query = "WITH removed AS (DELETE FROM grants USING apps \
+           WHERE user_id = $1::text::uuid AND apps.id = app_id AND apps.team = $2 RETURNING apps.name, apps.deleted_at) \
+         SELECT name::text AS name FROM removed WHERE deleted_at IS NULL ORDER BY name";
+    all(change.tx(), query, params! { user, team }, |row| rows::text(row, "name")).await
+}
+
+/// The name and the team of each app of a team's or an app's scope.
+pub(crate) async fn apps_in(db: &impl Db, scope: &Scope) -> Result<Vec<(String, String)>> {
+    let query = "SELECT name::text AS name, team FROM apps \
+         WHERE deleted_at IS NULL AND (team = $1 OR id = $2::text::uuid)";
+    let (team, app) = columns(scope);
+    all(db, query, params! { team, app }, |row| {
+        Ok((rows::text(row, "name")?, rows::text(row, "team")?))
+    })
+    .await
+}
+
 pub(crate) async fn count_cluster_admins(db: &impl Db) -> Result<i64> {
     scalar(db, "SELECT count(*) FROM grants WHERE team IS NULL AND app_id IS NULL", &[]).await
 }

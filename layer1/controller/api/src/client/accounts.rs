@@ -189,8 +189,8 @@ impl Client {
         self.http.put_json(&path(&["apps", app, "access", user]), update).await
     }
 
-    pub async fn remove_app_access(&self, app: &str, user: &str) -> Result<()> {
-        self.http.delete(&path(&["apps", app, "access", user])).await
+    pub async fn remove_app_access(&self, app: &str, user: &str) -> Result<RemovedRole> {
+        self.http.call(Request::new(Method::DELETE, &path(&["apps", app, "access", user]))).await
     }
 
     pub async fn cluster_admins(&self) -> Result<Vec<Grant>> {

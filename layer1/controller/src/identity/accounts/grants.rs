@@ -2,7 +2,9 @@
 
 use access::{Role, Scope};
 use axum::extract::Path;
-use controller_api::{AppAccess, Grant, GrantUpdate, REASON_UNVERIFIED_USER, RemovedRole};
+use controller_api::{
+    AppAccess, Credential, Grant, GrantUpdate, REASON_UNVERIFIED_USER, RemovedRole,
+};
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
 
@@ -14,6 +16,7 @@ use crate::request::JsonBody;
 use crate::state::Controller;
 use crate::store;
 use crate::store::change::Change;
+use crate::store::grants::Filter;
 use crate::store::users::Account;
 
 /// The team or the app that a path names. With neither, it is the cluster.
@@ -155,7 +158,12 @@ async fn delete(
     let scope = scope::resolve(change.tx(), caller, target, Role::Admin).await?;
     let account = users::find(change.tx(), caller, user).await?;
     audit::note("user", &account.email);
-    let Some(role) = store::grants::role(change.tx(), &account.id, &scope).await? else {
+    let role = store::grants::role(change.tx(), &account.id, &scope).await?;
+    let apps = match &scope {
+        Scope::Team(team) => store::grants::leave_team(&change, &account.id, team).await?,
+        Scope::Cluster | Scope::App(_) => Vec::new(),
+    };
+    if role.is_none() && apps.is_empty() {
         let what = match &scope {
             Scope::Cluster => "is not a cluster admin",
             Scope::Team(_) => "is not a member of this team",
@@ -163,16 +171,62 @@ async fn delete(
         };
         let error = ApiError::object_not_found(format!("{} {what}", account.email));
         return Err(error.with_missing_kind("grant").into());
-    };
+    }
     audit::note("role", role);
+    audit::note("apps", Some(&apps).filter(|apps| !apps.is_empty()));
     if scope == Scope::Cluster {
         require_other_cluster_admin(controller, &change, &account).await?;
     }
     store::invitations::delete_for_scope(&change, &account.email, &scope).await?;
     store::grants::delete(&change, &account.id, &scope).await?;
     let warnings = returning_roles(change.tx(), &account, &scope).await?;
+    let credentials = credentials_without_access(change.tx(), &account.id, &scope).await?;
     change.commit().await?;
-    Ok(Json(RemovedRole { warnings }))
+    Ok(Json(RemovedRole { warnings, apps, credentials }))
+}
+
+/// The user's credentials for automation that covered the team or app, unless another role still gives them access.
+async fn credentials_without_access(
+    db: &impl GenericClient,
+    user: &str,
+    scope: &Scope,
+) -> Result<Vec<Credential>> {
+    let (apps, mut teams): (Vec<_>, Vec<_>) =
+        store::grants::apps_in(db, scope).await?.into_iter().unzip();
+    match scope {
+        Scope::Cluster => return Ok(Vec::new()),
+        Scope::Team(team) => teams = vec![team.clone()],
+        Scope::App(_) => {}
+    }
+    let keeps_access =
+        store::grants::of_user(db, user).await?.iter().any(|grant| match &grant.scope {
+            Scope::Cluster => true,
+            Scope::Team(team) => teams.contains(team),
+            Scope::App(_) => false,
+        });
+    if keeps_access {
+        return Ok(Vec::new());
+    }
+
+    let filter = Filter { user: Some(user.to_owned()), ..Filter::default() };
+    let now = chrono::Utc::now();
+    let mut tokens = store::tokens::list(db, &filter, None, None).await?;
+    tokens.retain(|token| {
+        !token.session
+            && token.expires_at.is_none_or(|expiry| expiry.0 > now)
+            && token.team.as_ref().is_none_or(|team| teams.contains(team))
+    });
+    let mut found = Vec::from_iter(tokens.into_iter().map(|token| Credential {
+        kind: store::credentials::TOKEN.name.to_owned(),
+        name: token.name,
+        app: token.app,
+        created_at: token.created_at,
+        last_used_at: token.last_used_at,
+    }));
+    let others = store::credentials::list(db, user).await?;
+    found.extend(others.into_iter().filter(|credential| credential.app.is_some()));
+    found.retain(|credential| credential.app.as_ref().is_none_or(|app| apps.contains(app)));
+    Ok(found)
 }
 
 /// A sentence for each of the user's groups that is mapped to a role on the scope.

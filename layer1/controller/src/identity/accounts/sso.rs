@@ -199,6 +199,9 @@ async fn update(
     let mut noted = Vec::new();
     for (team, sources) in changes {
         store::sso::set_role(change, user, team.as_deref(), sources).await?;
+        if let Some(team) = team.as_deref().filter(|_| sources.role().is_none()) {
+            store::grants::leave_team(change, user, team).await?;
+        }
         noted.push(serde_json::json!({ "team": team, "role": sources.role() }));
     }
     audit::note("roles", Some(noted).filter(|noted| !noted.is_empty()));

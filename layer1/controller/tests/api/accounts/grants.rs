@@ -67,8 +67,14 @@ async fn admins_manage_their_own_teams_and_apps() {
     assert_response(&lead.put(member, r#"{"role":"viewer"}"#).await, 409, "unverified_user");
     assert_response(&lead.put(member, VIEWER).await, 200, r#""team":"shop""#);
     assert_eq!(guest.get("/teams/shop").await.status, 200);
-    lead.api().remove_team_member("shop", &guest.email).await.unwrap();
-    assert_response(&lead.delete(member).await, 404, "not a member");
+    let removed = lead.api().remove_role(Some("shop"), &guest.email).await.unwrap();
+    assert_eq!(removed.apps, ["cart"]);
+    assert_eq!(guest.get("/apps/cart").await.status, 404);
+    server.grant(&guest.email, "viewer", On::App("cart")).await;
+    // A role on one of its apps is enough to be removed from a team.
+    assert_response(&lead.delete(member).await, 200, "cart");
+    assert_response(&server.delete(member).await, 404, "not a member");
+    server.grant(&guest.email, "viewer", On::App("cart")).await;
 
     server.post("/tokens", r#"{"name":"all","role":"viewer"}"#).await;
     server.post("/tokens", r#"{"name":"blog","team":"blog","role":"viewer"}"#).await;

@@ -145,8 +145,13 @@ async fn an_address_gives_no_rights_to_whoever_registered_it() {
 
     // Links that a user has kept do not undo a removal.
     let kept = server.post("/invitations", &to_team("cto", "shop", "admin")).await;
+    let to_app = json!({ "email": cto, "app": "cart", "role": "admin" }).to_string();
+    let to_app = server.post("/invitations", &to_app).await;
+    let issued = owner.post("/invitations", &to_team("alias", "shop", "admin")).await;
     server.api().remove_team_member("shop", cto).await.unwrap();
-    assert_eq!(accept(&server, &kept, PASSWORD).await.status, 404);
+    for link in [&kept, &to_app, &issued] {
+        assert_eq!(accept(&server, link, PASSWORD).await.status, 404);
+    }
     let kept = server.post("/invitations", &to_team("cto", "shop", "admin")).await;
     server.api().delete_user(cto).await.unwrap();
     assert_eq!(accept(&server, &kept, PASSWORD).await.status, 404);

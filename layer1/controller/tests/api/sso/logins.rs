@@ -98,6 +98,12 @@ async fn an_unknown_key_is_fetched_but_not_for_every_token() {
 #[tokio::test]
 async fn groups_give_roles_and_take_only_those_away() {
     let world = World::start().await;
+    world.log_in("dev", &["devs"]).await;
+    // Leaving the team's group also takes the roles on its apps.
+    world.server.team_app("shop", "cart").await;
+    world.server.grant("dev@example.com", "admin", On::App("cart")).await;
+    assert_eq!(roles(&world.log_in("dev", &["ops"]).await).await, [":cluster-admin"]);
+
     let dev = world.log_in("dev", &["devs", "ops"]).await;
     assert_eq!(roles(&dev).await, ["shop:deployer", ":cluster-admin"]);
     let viewer = GrantUpdate { role: Role::Viewer, confirm: false };

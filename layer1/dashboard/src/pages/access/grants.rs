@@ -51,13 +51,15 @@ async fn set(page: &Page, scope: &Scope, user: &str, fields: &Fields) -> Result<
 
 async fn remove(page: Page, Path((scope, user)): Path<(String, String)>) -> Result<Done> {
     let scope = Scope::from_key(&scope)?;
-    let warnings = match &scope {
-        Scope::Cluster => page.api.remove_role(None, &user).await?.warnings,
-        Scope::Team(team) => page.api.remove_role(Some(team.as_str()), &user).await?.warnings,
-        Scope::App(app) => page.api.remove_app_access(app, &user).await.map(|()| Vec::new())?,
+    let removed = match &scope {
+        Scope::Cluster => page.api.remove_role(None, &user).await?,
+        Scope::Team(team) => page.api.remove_role(Some(team.as_str()), &user).await?,
+        Scope::App(app) => page.api.remove_app_access(app, &user).await?,
     };
-    let warnings: String = warnings.iter().map(|text| format!(" {}.", ui::plain(text))).collect();
-    Ok(done(&page, &scope, &user, format!("{user} no longer has a role on {scope}.{warnings}")))
+    let mut sentences = vec![format!("{user} no longer has a role on {scope}.")];
+    sentences.extend(removed.effects());
+    sentences.extend(removed.warnings.iter().map(|text| format!("{}.", ui::plain(text))));
+    Ok(done(&page, &scope, &user, sentences.join(" ")))
 }
 
 /// Visitors who reduce their own role may lose access to the form's page.
