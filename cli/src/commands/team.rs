@@ -61,7 +61,7 @@ pub(crate) enum Action {
         /// Email address of the member; omit it to remove the team
         email: Option<String>,
     },
-    /// Move the app to another team
+    /// Move the app and its databases to another team, and rotate their passwords
     Move(app_move::Args),
 }
 

@@ -28,6 +28,12 @@ impl Setup {
         Self { cluster, user, old, new }
     }
 
+    /// Moves the app without its database, as only the API can.
+    async fn move_only_the_app(&self) {
+        let request = r#"{"team": "new", "move_databases": false, "rotate_passwords": false}"#;
+        self.cluster.put("/apps/shop/team", request).await.ok();
+    }
+
     async fn password(&self) -> String {
         self.cluster.env("shop").await["PGPASSWORD"].clone()
     }
@@ -46,34 +52,18 @@ impl Setup {
 }
 
 #[tokio::test]
-async fn a_move_says_what_the_former_team_keeps_and_offers_to_take_it_away() {
-    let mut setup = Setup::start().await;
+async fn a_move_takes_the_database_and_its_password_from_the_former_team() {
+    let setup = Setup::start().await;
     let known = setup.password().await;
     assert_eq!(setup.user.flynn("-a shop build key").await.status, 0);
-    assert_eq!(setup.exposure().await, []);
-    let lines = [
-        "2| Moved shop from team old to team new.",
-        "2| warning: the postgres database … stays on a server of team \"old\", which can read its log: to move it, run \
-         `flynn -a shop team move new --move-databases`",
-        "2| warning: team \"old\" still knows the passwords of …run `flynn -a shop team move new --rotate-passwords`",
-        "2| warning: running jobs stay in the network of team \"old\"…",
-        "2| warning: the app keeps what team \"old\" has set up: review `flynn -a shop build key`",
-        "2| warning: team \"old\" can still restore the app's earlier backups…",
-    ];
-    TestUser::check(&setup.user.flynn("-a shop team move new").await, 0, &lines);
-    assert_eq!(setup.exposure().await, [(Some("old".to_owned()), vec!["old".to_owned()])]);
-
-    setup.user.environment.reads_from_terminal = true;
-    setup.user.environment.prints_to_terminal = true;
-    let output = setup.user.flynn_answering("-a shop team move new", "yes\nno\n").await;
+    let output = setup.user.flynn("-a shop team move new").await;
     assert_eq!(output.status, 0, "{output:?}");
-    assert_eq!(setup.exposure().await, [(None, vec!["old".to_owned()])]);
-    assert_eq!(setup.accept(&known), [false, true]);
-
-    let output = setup.user.flynn_answering("-a shop team move new", "yes\n").await;
-    assert_eq!(output.status, 0, "{output:?}");
+    let warnings = Vec::from_iter(output.err.lines().filter(|line| line.starts_with("warning: ")));
+    assert!(warnings.iter().any(|line| line.ends_with("review `flynn -a shop build key`")));
+    assert!(!warnings.iter().any(|line| line.contains("postgres")), "{output:?}");
     assert_eq!(setup.exposure().await, []);
     assert_eq!(setup.accept(&known), [false, false]);
+    assert_eq!(setup.accept(&setup.password().await), [false, true]);
 }
 
 #[tokio::test]
@@ -82,12 +72,8 @@ async fn one_request_moves_the_database_and_then_rotates_its_password() {
     let api = setup.cluster.api();
     let known = setup.password().await;
     let pause = setup.old.pause_before(Call::Dump);
-    let request = controller_api::AppMove {
-        team: "new".to_owned(),
-        move_databases: true,
-        rotate_passwords: true,
-    };
-    let moved = api.move_app_with("shop", &request).await.unwrap();
+    let moved = setup.cluster.put("/apps/shop/team", r#"{"team": "new"}"#).await.ok();
+    let moved: controller_api::MovedApp = serde_json::from_value(moved).unwrap();
     assert_eq!(moved.exposed, []);
     pause.reached().await;
     let waited = "SELECT 1 FROM worker_jobs JOIN operations ON operations.id::text = task ->> 'id' \
@@ -96,7 +82,7 @@ async fn one_request_moves_the_database_and_then_rotates_its_password() {
     let has_waited = async || !client.query(waited, &[]).await.unwrap().is_empty();
     fixture::eventually("the rotation waits for the move", has_waited).await;
     // A repeated request joins the operations.
-    let again = api.move_app_with("shop", &request).await.unwrap().operations;
+    let again = api.move_app("shop", "new").await.unwrap().operations;
     assert!(again.iter().map(|it| &it.id).eq(moved.operations.iter().map(|it| &it.id)));
     drop(pause);
 
@@ -122,17 +108,18 @@ async fn the_password_is_rotated_even_if_the_database_cannot_move() {
     assert_eq!(setup.exposure().await, [(Some("old".to_owned()), Vec::new())]);
 
     // The former team's server has had the new password too.
-    let output = setup.user.flynn("-a shop team move new --move-databases").await;
-    assert_eq!(setup.exposure().await, [(None, vec!["old".to_owned()])]);
-    assert!(output.status == 0 && output.err.contains("still knows the passwords"), "{output:?}");
+    let known = setup.password().await;
+    let output = setup.user.flynn("-a shop team move new").await;
+    assert_eq!(output.status, 0, "{output:?}");
+    assert_eq!(setup.exposure().await, []);
+    assert_eq!(setup.accept(&known), [false, false]);
 }
 
 #[tokio::test]
 async fn a_team_that_keeps_another_teams_removed_database_is_deleted_only_when_confirmed() {
     let mut setup = Setup::start().await;
-    for command in ["-a shop team move new", "-a shop resource remove postgres -y"] {
-        assert_eq!(setup.user.flynn(command).await.status, 0);
-    }
+    setup.move_only_the_app().await;
+    assert_eq!(setup.user.flynn("-a shop resource remove postgres -y").await.status, 0);
     let output = setup.user.flynn("team remove old").await;
     assert!(output.status == 1 && output.err.contains("restore: shop (postgres)"), "{output:?}");
     setup.user.environment.reads_from_terminal = true;
@@ -146,9 +133,8 @@ async fn a_server_that_keeps_another_teams_removed_database_needs_a_second_confi
     let mut setup = Setup::start().await;
     let remove =
         format!("resource servers remove {}", setup.cluster.env("shop").await["FLYNN_POSTGRES"]);
-    for command in ["-a shop team move new", "-a shop resource remove postgres -y"] {
-        assert_eq!(setup.user.flynn(command).await.status, 0);
-    }
+    setup.move_only_the_app().await;
+    assert_eq!(setup.user.flynn("-a shop resource remove postgres -y").await.status, 0);
     setup.user.environment.reads_from_terminal = true;
     let output = setup.user.flynn_answering(&remove, "yes\nno\n").await;
     assert!(output.status == 1 && output.err.contains("restore: shop (postgres)"), "{output:?}");

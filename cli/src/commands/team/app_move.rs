@@ -1,6 +1,6 @@
 //! `flynn team move`. One request starts all moves and rotations, so they continue when this process exits.
 
-use controller_api::{AppMove, ExposedDatabase, Operation};
+use controller_api::Operation;
 
 use crate::connection::Controller;
 use crate::context::Context;
@@ -11,10 +11,10 @@ use crate::error::{Error, Result};
 pub(crate) struct Args {
     /// Name of the new team
     team: String,
-    /// Move the databases that are on another team's server; each is unavailable while it is copied
+    /// Move the databases off the former team's servers (always done); each is unavailable while it is copied
     #[arg(long)]
     move_databases: bool,
-    /// Rotate the database passwords that a former team knows
+    /// Rotate the database passwords that the former team knows (always done)
     #[arg(long)]
     rotate_passwords: bool,
 }
@@ -24,28 +24,16 @@ pub(super) async fn run(
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let Args { team, move_databases, rotate_passwords } = args;
-    let mut request = AppMove { team: team.clone(), move_databases, rotate_passwords };
-    let moved = controller.move_app_with(&context.target()?.app?, &request).await?;
+    // Both options name what every move does.
+    let Args { team, move_databases: _move_databases, rotate_passwords: _rotate_passwords } = args;
+    let moved = controller.move_app(&context.target()?.app?, &team).await?;
     let app = &moved.app.name;
     context.stderr(match moved.old_team == team {
         true => format!("{app} is already in team {team}."),
         false => format!("Moved {app} from team {} to team {team}.", moved.old_team),
     })?;
     context.warn(&moved.warnings)?;
-    let mut operations = moved.operations;
-    let is_interactive = context.environment.reads_from_terminal && context.is_terminal();
-    if is_interactive && !move_databases && !rotate_passwords {
-        request.move_databases = moved.exposed.iter().any(ExposedDatabase::can_move)
-            && context
-                .confirm("Move the databases now? Each is unavailable while it is copied.")?;
-        request.rotate_passwords = moved.exposed.iter().any(|it| !it.password_teams.is_empty())
-            && context.confirm("Rotate the passwords now? This deploys the app.")?;
-        if request.move_databases || request.rotate_passwords {
-            operations = controller.move_app_with(app, &request).await?.operations;
-        }
-    }
-    follow(controller, app, operations, context).await
+    follow(controller, app, moved.operations, context).await
 }
 
 /// Follows all operations, even if one fails, because the controller runs the others anyway.

@@ -138,16 +138,20 @@ pub struct NewTeam {
 }
 
 /// An app's new team.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct AppMove {
     pub team: String,
-    /// Move the databases that are on another team's server.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Move the databases that are on another team's server. The default is true.
+    #[serde(default = "enabled")]
     pub move_databases: bool,
-    /// Rotate the database passwords that a former team knows, after any move.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    /// Rotate the database passwords that a former team knows, after any move. The default is true.
+    #[serde(default = "enabled")]
     pub rotate_passwords: bool,
+}
+
+fn enabled() -> bool {
+    true
 }
 
 /// The result of moving an app.

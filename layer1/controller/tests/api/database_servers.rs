@@ -481,7 +481,8 @@ async fn only_a_cluster_admin_destroys_the_removed_database_of_another_team() {
     for app in ["shop", "bank"] {
         let added = world.add(app, json!({})).await.unwrap();
         paths.push(format!("/database-servers/{}", world.server(&added).await.name));
-        cluster.api().move_app(app, "green").await.unwrap();
+        let only_app = r#"{"team": "green", "move_databases": false, "rotate_passwords": false}"#;
+        cluster.put(&format!("/apps/{app}/team"), only_app).await.ok();
         world.change(app, OperationKind::Remove, &added).await;
     }
     let server = paths[0].as_str();

@@ -72,7 +72,7 @@ async fn files_are_added_edited_and_removed() {
 }
 
 #[tokio::test]
-async fn a_change_of_team_says_what_remains_and_protects_removed_databases() {
+async fn a_change_of_team_moves_databases_and_protects_removed_ones() {
     use controller_api::{OperationKind, OperationRequest};
 
     let site = Site::start().await;
@@ -84,23 +84,25 @@ async fn a_change_of_team_says_what_remains_and_protects_removed_databases() {
     let added = api.start_operation("shop", &add).await.unwrap();
     let id = api.follow_operation(added, |_| {}).await.unwrap().resource.unwrap();
     let admin = site.login("ada", "cluster-admin", On::Cluster).await;
-    assert!(admin.get("/apps/shop/settings").await.body.contains("rotate_passwords"));
-    let fields =
-        [("_page", "/apps/shop/settings"), ("team", "default"), ("rotate_passwords", "on")];
-    let page = admin.post("/apps/shop/move", &fields).await.body;
-    assert!(
-        page.contains("stays on a server of team") && page.contains("change those secrets"),
-        "{page}"
-    );
-    let rotation = api.operations("shop").await.unwrap().remove(0);
-    assert_eq!(api.follow_operation(rotation, |_| {}).await.unwrap().kind, OperationKind::Rotate);
+    cluster.team("new").await;
+    let _new_server = cluster.team_server("new", "17").await;
+    let fields = [("_page", "/apps/shop/settings"), ("team", "new")];
+    let moved = admin.post("/apps/shop/move", &fields).await;
+    assert_eq!(moved.status, 303, "{moved:?}");
+    let mut started = api.operations("shop").await.unwrap().into_iter();
+    let rotation = started.find(|operation| operation.kind == OperationKind::Rotate).unwrap();
+    assert_eq!(api.follow_operation(rotation, |_| {}).await.unwrap().error, None);
+    assert_eq!(api.exposed_databases().await.unwrap(), []);
 
+    // The database stays on the server of a team that the app has left.
+    let only_app = r#"{"team": "default", "move_databases": false, "rotate_passwords": false}"#;
+    cluster.put("/apps/shop/team", only_app).await.ok();
     let remove = OperationRequest::for_resource(OperationKind::Remove, "postgres", &id);
     let removal = api.start_operation("shop", &remove).await.unwrap();
     assert_eq!(api.follow_operation(removal, |_| {}).await.unwrap().error, None);
     let refused =
-        admin.post("/teams/old/delete", &[("_page", "/teams/old"), ("confirm", "old")]).await;
+        admin.post("/teams/new/delete", &[("_page", "/teams/new"), ("confirm", "new")]).await;
     assert!(refused.body.contains(r#"name="destroy""#), "{refused:?}");
-    let done = admin.post("/teams/old/delete", &[("confirm", "old"), ("destroy", "on")]).await;
+    let done = admin.post("/teams/new/delete", &[("confirm", "new"), ("destroy", "on")]).await;
     assert_eq!(done.status, 303, "{done:?}");
 }

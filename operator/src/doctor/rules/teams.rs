@@ -111,7 +111,7 @@ fn exposed_database(database: &ExposedDatabase) -> Vec<Finding> {
         )
         .why("that team can read the server's log, which may quote statements and data");
         found.push(finding.next(match database.can_move() {
-            true => format!("{command} --move-databases"),
+            true => command.clone(),
             false => format!("flynn -a {app} resource add {provider} --as NAME"),
         }));
     }
@@ -120,7 +120,7 @@ fn exposed_database(database: &ExposedDatabase) -> Vec<Finding> {
         let seen = format!("{subject} has the password that it had in team {teams}");
         let finding = Finding::warning("password-former-team", seen)
             .why("members and apps of that team may still be able to read and change the data");
-        found.push(finding.next(format!("{command} --rotate-passwords")));
+        found.push(finding.next(command));
     }
     found
 }

@@ -206,14 +206,12 @@ impl Client {
         self.http.delete(&path(&["cluster-admins", user])).await
     }
 
-    /// Moves an app to another team.
+    /// Moves an app to another team, and starts to move its databases and rotate their passwords, also if the app is
+    /// already in the team.
     pub async fn move_app(&self, app: &str, team: &str) -> Result<MovedApp> {
-        self.move_app_with(app, &AppMove { team: team.to_owned(), ..AppMove::default() }).await
-    }
-
-    /// Like [`Self::move_app`], and starts the requested operations, also if the app is already in the team.
-    pub async fn move_app_with(&self, app: &str, request: &AppMove) -> Result<MovedApp> {
-        self.http.put_json(&path(&["apps", app, "team"]), request).await
+        let request =
+            AppMove { team: team.to_owned(), move_databases: true, rotate_passwords: true };
+        self.http.put_json(&path(&["apps", app, "team"]), &request).await
     }
 
     /// The databases of all apps to which a former team still has access.

@@ -14,7 +14,7 @@ pub(super) fn of_databases(app: &App, exposed: &[ExposedDatabase]) -> Vec<String
         let label = database.label();
         if let Some(team) = &database.server_team {
             let remedy = match database.can_move() {
-                true => format!("to move it, run `{command} --move-databases`"),
+                true => format!("to move it, run `{command}`"),
                 false => "it cannot be moved, so restore a dump into a new database".to_owned(),
             };
             warnings.push(format!(
@@ -24,7 +24,7 @@ pub(super) fn of_databases(app: &App, exposed: &[ExposedDatabase]) -> Vec<String
         for team in &database.password_teams {
             warnings.push(format!(
                 "team {team:?} still knows the passwords of the {label}, including that of any read-only login: to \
-                 rotate them, run `{command} --rotate-passwords`"
+                 rotate them, run `{command}`"
             ));
         }
     }

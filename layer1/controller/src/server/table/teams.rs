@@ -44,7 +44,7 @@ pub(super) fn rows() -> Vec<Row> {
         put("/apps/{app}/team", App(Admin), TeamAudit, Cheap, team_move::put, "Move an app to another team")
             .checks(Admin, "both teams")
             .takes::<api::AppMove>()
-            .note("The requested operations are also started if the app is already in the team.")
+            .note("Its databases are moved and their passwords rotated, also if the app is already in the team.")
             .returns::<api::MovedApp>(),
         get("/exposed-databases", ClusterAdmin, Unaudited, Cheap, team_move::list_exposed, "List exposed databases")
             .note("Those to which a former team of their app still has access.")

@@ -420,15 +420,11 @@ async fn rename(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resul
 }
 
 async fn move_to_team(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
-    let request = controller_api::AppMove {
-        team: fields.required("team")?.to_owned(),
-        move_databases: fields.has("move_databases"),
-        rotate_passwords: fields.has("rotate_passwords"),
-    };
-    let moved = api.move_app_with(&app, &request).await.map_err(Error::at("team"))?;
+    let moved = api.move_app(&app, fields.required("team")?).await.map_err(Error::at("team"))?;
     let mut text = format!("The app now belongs to the team {}.", moved.app.team_name());
     if !moved.operations.is_empty() {
-        text += " The operations on its databases have started.";
+        text +=
+            " Its databases are being moved off the former team's servers, and get new passwords.";
     }
     Ok(with_warnings(text, &moved.warnings))
 }

@@ -56,9 +56,9 @@ fn a_teams_database_server_with_a_system_job() {
 
 #[test]
 fn databases_that_a_former_team_can_reach() {
-    let moved = "warning database-wrong-team flynn -a shop team move retail --move-databases";
+    let moved = "warning database-wrong-team flynn -a shop team move retail";
     let replaced = "warning database-wrong-team flynn -a shop resource add redis --as NAME";
-    let rotated = "warning password-former-team flynn -a shop team move retail --rotate-passwords";
+    let rotated = "warning password-former-team flynn -a shop team move retail";
     for (provider, is_on_former_server, expected) in
         [("postgres", true, moved), ("redis", true, replaced), ("redis", false, rotated)]
     {
