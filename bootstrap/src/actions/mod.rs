@@ -16,7 +16,7 @@ use kit_http::ClientError;
 
 pub(crate) use self::controller::{
     Change, enable_encryption, keys, missing_build_image, missing_optional_image, name_conflict,
-    read_platform, recover, recover_local, refresh, require_images,
+    read_platform, recover, recover_local, refresh, require_images, require_tls_clients,
 };
 pub(crate) use self::run_app::layer0;
 use crate::cluster::Host;
@@ -81,6 +81,13 @@ pub enum ActionError {
         "host {host} runs version {version} and this host runs {own}: install the same package on all hosts with `flynn-host update --file PACKAGE`"
     )]
     VersionMismatch { host: String, version: String, own: String },
+    #[error(
+        "no component was updated, because this version refuses plain HTTP, which these clients have used in the last 24 hours:\n  {}\n\
+         Switch each to https://, or add a proxy that terminates TLS to the router's TRUSTED_PROXIES. Then replace its credential \
+         with the command shown, or wait 24 hours, and run `flynn-host update --no-download`",
+        .0.join("\n  ")
+    )]
+    PlainHttpClients(Vec<String>),
     #[error("the stored state of the update is invalid")]
     UpdateState(#[source] serde_json::Error),
     #[error("image {image:?} of host {host} is not a valid artifact")]

@@ -161,6 +161,9 @@ async fn update_components(
     // A partial copy would look like an incomplete bootstrap.
     context.record.set_read_only(true);
     let settings = actions::read_platform(&all, &mut context).await.map_err(failed)?;
+    if mode == UpdateMode::Apply && !options.replace_store {
+        Box::pin(actions::require_tls_clients(&context)).await.map_err(failed)?;
+    }
     let has_new_keys = keys::choose(&mut context, mode).await.map_err(failed)?;
     record.set_read_only(mode == UpdateMode::Check);
     record.save()?;

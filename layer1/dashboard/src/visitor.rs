@@ -46,7 +46,7 @@ impl FromRequestParts<Arc<Site>> for Anonymous {
 }
 
 /// The controller limits logins and anonymous requests by this address. It also refuses the components' key whenever
-/// the header is present, and passwords that the visitor has sent without TLS.
+/// the header is present, and requests that the visitor has sent without TLS.
 fn forwarded(request: &HeaderMap) -> HeaderMap {
     let address = request.get_all(FORWARDED_FOR).iter().next_back().cloned();
     let mut headers = HeaderMap::new();

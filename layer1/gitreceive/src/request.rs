@@ -121,6 +121,8 @@ fn is_name(text: &str) -> bool {
 pub(crate) enum Refusal {
     Unauthorized,
     Forbidden,
+    /// The message for a request without TLS.
+    PlainHttp(String),
     /// The controller's message for a role that is too weak.
     Role(String),
     UnknownApp,
@@ -144,7 +146,9 @@ impl Refusal {
                 StatusCode::UNAUTHORIZED,
                 "Authentication required\nRun `flynn login`, or use a token as the password\n",
             ),
-            Self::Role(message) => return (StatusCode::FORBIDDEN, message + "\n"),
+            Self::PlainHttp(message) | Self::Role(message) => {
+                return (StatusCode::FORBIDDEN, message + "\n");
+            }
             Self::Storage(message) => return (StatusCode::SERVICE_UNAVAILABLE, message + "\n"),
             Self::Forbidden => (StatusCode::FORBIDDEN, "Forbidden\n"),
             Self::UnknownApp => (StatusCode::NOT_FOUND, "unknown app\n"),

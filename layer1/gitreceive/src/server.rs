@@ -130,6 +130,9 @@ impl Server {
     /// The order of the checks is part of what clients see.
     async fn respond(&self, request: Request<Body>) -> Result<Response, Refusal> {
         let (parts, body) = request.into_parts();
+        if let Some(message) = controller_api::plain_http_refusal(&parts.headers) {
+            return Err(Refusal::PlainHttp(message));
+        }
         let requester = Requester::from_headers(&parts.headers).ok_or(Refusal::Unauthorized)?;
         let controller = self.0.controller.on_behalf_of(&requester);
         let query = parts.uri.query().unwrap_or_default();

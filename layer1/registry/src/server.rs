@@ -164,6 +164,9 @@ pub(crate) struct Target {
 }
 
 async fn handle(State(registry): State<Registry>, request: Request<Body>) -> Response {
+    if let Some(message) = controller_api::plain_http_refusal(request.headers()) {
+        return Error::new(Code::Denied, message).into_response();
+    }
     let path = request.uri().path().to_owned();
     if let Some(path) =
         path.strip_prefix("/v2").filter(|rest| rest.is_empty() || rest.starts_with('/'))

@@ -185,7 +185,6 @@ pub(crate) struct Platform {
     pub(crate) shared_databases: Vec<controller_api::SharedDatabase>,
     pub(crate) exposed_databases: Vec<controller_api::ExposedDatabase>,
     pub(crate) failing_receivers: Vec<FailingReceiver>,
-    pub(crate) plain_http_clients: Vec<controller_api::PlainHttpClient>,
     pub(crate) unsafe_apps: Vec<controller_api::UnsafeApp>,
     pub(crate) is_held: bool,
     /// The encryption of secrets; None when the controller did not report it.

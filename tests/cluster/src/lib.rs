@@ -26,7 +26,7 @@ pub use node::{
 };
 pub use packaged::{install_package, on_packaged_cluster};
 pub use platform::{
-    DOMAIN, Platform, on_default_platform, on_installed_platform, on_platform,
-    on_platform_with_disk,
+    DOMAIN, Platform, controller_client, on_default_platform, on_installed_platform, on_platform,
+    on_platform_with_disk, routed_client,
 };
 pub use released::on_released_platform;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use controller_api::{Job, JobState, META_APP_NAME};
@@ -11,6 +12,23 @@ use crate::node::{Node, binaries, on_bare_host, on_empty_host, on_host_with_disk
 
 /// The domain of every test platform.
 pub const DOMAIN: &str = "flynn.localhost";
+
+/// A client of a component such as `images` through the router, which refuses plain HTTP for it. The certificate is not
+/// verified, because the test's own network has no other server.
+pub fn routed_client(component: &str, key: &str) -> anyhow::Result<kit_http::Client> {
+    Ok(routed(component, key).build()?)
+}
+
+/// [`routed_client`] for the controller's API, with the retries of its usual client.
+pub fn controller_client(key: &str) -> anyhow::Result<controller_api::Client> {
+    let http = routed("controller", key).retry_for(Duration::from_secs(10)).build()?;
+    Ok(controller_api::Client::from_http(http))
+}
+
+fn routed(component: &str, key: &str) -> kit_http::ClientBuilder {
+    let builder = kit_http::Client::builder(&format!("https://{component}.{DOMAIN}"));
+    builder.tls(kit_tls::client_config_unverified()).key(key)
+}
 
 /// The platform of one host.
 #[derive(Debug)]

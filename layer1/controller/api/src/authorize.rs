@@ -1,6 +1,7 @@
 //! `POST /authorize`: how gitreceive and the registry learn what a client may do (docs/adr/0023-authorization.md).
 
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, HOST};
+use http::uri::Authority;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,6 +10,29 @@ use crate::App;
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// The message for a request that reached the router without TLS. The controller, gitreceive and the registry respond 403
+/// with it before they look at a credential, because a challenge would make git and Docker send theirs.
+///
+/// The router always sets `X-Forwarded-Proto`, and takes its value only from a trusted proxy. The dashboard passes it on. A
+/// request without it comes from the cluster's own network.
+pub fn plain_http_refusal(headers: &HeaderMap) -> Option<String> {
+    if headers.get(FORWARDED_PROTO)? == "https" {
+        return None;
+    }
+    let host = headers.get(HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    let url = match host.filter(|host| !host.host().ends_with(".discoverd")) {
+        Some(host) if host.port_u16().is_some_and(|port| port != 80) => {
+            format!("https://{} with the cluster's HTTPS port", host.host())
+        }
+        Some(host) => format!("https://{}", host.host()),
+        None => "HTTPS".to_owned(),
+    };
+    Some(format!(
+        "plain HTTP is refused: use {url}, and replace any credential that this request contained. If a proxy \
+         terminates TLS, add its address to the router's TRUSTED_PROXIES and let it send X-Forwarded-Proto"
+    ))
+}
 
 /// What a client of gitreceive or the registry wants to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -55,8 +79,6 @@ pub struct Authorization {
 pub struct Requester {
     authorization: HeaderValue,
     address: HeaderValue,
-    /// The controller reports clients that send their credential without TLS.
-    scheme: Option<HeaderValue>,
 }
 
 impl Requester {
@@ -64,15 +86,14 @@ impl Requester {
     pub fn new(authorization: &str, address: &str) -> Option<Self> {
         let mut authorization = HeaderValue::from_str(authorization).ok()?;
         authorization.set_sensitive(true);
-        Some(Self { authorization, address: HeaderValue::from_str(address).ok()?, scheme: None })
+        Some(Self { authorization, address: HeaderValue::from_str(address).ok()? })
     }
 
     /// None if the request has no credential. The client always counts as being outside the cluster, even without
     /// an address, so the controller refuses the credentials of components.
     pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
         let text = |name| headers.get(name)?.to_str().ok();
-        let requester = Self::new(text(AUTHORIZATION)?, text(FORWARDED_FOR).unwrap_or("unknown"))?;
-        Some(Self { scheme: headers.get(FORWARDED_PROTO).cloned(), ..requester })
+        Self::new(text(AUTHORIZATION)?, text(FORWARDED_FOR).unwrap_or("unknown"))
     }
 
     /// The arguments of [`new`](Self::new). The first is a secret.
@@ -81,8 +102,7 @@ impl Requester {
     }
 
     pub(crate) fn headers(&self) -> HeaderMap {
-        let Self { authorization, address, scheme } = self.clone();
-        let always = [(AUTHORIZATION, authorization), (FORWARDED_FOR, address)];
-        always.into_iter().chain(scheme.map(|scheme| (FORWARDED_PROTO, scheme))).collect()
+        let Self { authorization, address } = self.clone();
+        [(AUTHORIZATION, authorization), (FORWARDED_FOR, address)].into_iter().collect()
     }
 }

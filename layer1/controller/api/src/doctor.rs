@@ -70,14 +70,12 @@ impl fmt::Display for HostState {
     }
 }
 
-/// A key, token or session that was recently sent to the router without TLS.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+/// A key, token or session that a controller of 0.4 to 0.6 has accepted without TLS in the last 24 hours.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct PlainHttpClient {
     /// Its name in the audit log.
     pub name: String,
     /// The token's ID. The cluster key has none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    #[schemars(extend("format" = "uuid"))]
     pub token: Option<String>,
     /// The client's address at `last_used_at`.
     pub address: String,

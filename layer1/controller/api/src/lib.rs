@@ -143,7 +143,7 @@ pub use artifact_build::{
     MAX_BUILD_CONTEXT, REGISTRY_AUTH,
 };
 pub use audit::{AuditEntry, AuditFilter, AuditVerification};
-pub use authorize::{Action, Authorization, AuthorizeRequest, Requester};
+pub use authorize::{Action, Authorization, AuthorizeRequest, Requester, plain_http_refusal};
 pub use backup::{BackupOutcome, BackupStatus, ClusterBackup};
 pub use backup_schedule::{BackupSchedule, BackupScheduleUpdate, BackupSettings};
 pub use backup_setup::{BackupSetupRequest, CONTINUOUS_BACKUP_PROCESS};

@@ -4,5 +4,4 @@ pub(crate) mod accounts;
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod cluster_key;
-pub(crate) mod plain_http;
 pub(crate) mod ssh_keys;

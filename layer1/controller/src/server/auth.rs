@@ -1,11 +1,12 @@
-//! Runs before every handler: cross-origin headers, authentication, redirects of paths with trailing slashes,
-//! and refusal while the database is not ready. Authorization follows in `crate::identity::auth::guard`.
+//! Runs before every handler: the refusal of plain HTTP, cross-origin headers, authentication, redirects of paths
+//! with trailing slashes, and refusal while the database is not ready. Authorization follows in `crate::identity::auth::guard`.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::{HeaderName, HeaderValue, LOCATION, ORIGIN};
 use http::{HeaderMap, Method, StatusCode};
+use kit_http::ApiError;
 
 use crate::apps::databases;
 use crate::identity::auth::{self, Guarded, Identity};
@@ -21,6 +22,12 @@ pub(crate) async fn admit(
     request: Request,
     next: Next,
 ) -> Response {
+    // Clients need the CA's certificate before they can use TLS.
+    if ![CA_CERT, PING].contains(&request.uri().path())
+        && let Some(message) = controller_api::plain_http_refusal(request.headers())
+    {
+        return ApiError::forbidden(message).with_reason("tls_required").into_response();
+    }
     let origin = request.headers().get(ORIGIN).cloned();
     let is_preflight = request.method() == Method::OPTIONS;
     let mut response = match &origin {
@@ -41,7 +48,6 @@ async fn decide(controller: &Controller, mut request: Request, next: Next) -> Re
         Ok(caller) => caller,
         Err(error) => return auth::refusal(error),
     };
-    crate::identity::plain_http::record(controller, &caller, request.headers());
     let (is_authenticated, is_anonymous) =
         (caller.is_authenticated(), matches!(caller.identity, Identity::Anonymous));
     request.extensions_mut().insert(caller);

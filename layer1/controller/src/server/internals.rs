@@ -203,10 +203,6 @@ pub mod pages {
     pub use crate::request::pages::respond;
 }
 
-pub mod plain_http {
-    pub use crate::identity::plain_http::{LastWrites, MAX_REMEMBERED};
-}
-
 pub mod previews {
     pub use crate::store::previews::Request;
 }

@@ -89,11 +89,6 @@ fn operation(topic: &str, row: &Row, schemas: &mut Schemas) -> Value {
     if row.cost != Cost::Cheap {
         operation["x-admission"] = format!("{:?}", row.cost).to_lowercase().into();
     }
-    if row.requires_tls {
-        operation["x-requires-tls"] = true.into();
-        let description = operation["description"].as_str().unwrap_or_default();
-        operation["description"] = format!("{description} Requires TLS.").trim_start().into();
-    }
     if matches!(row.rule, Rule::Public) {
         operation["security"] = json!([]);
     }

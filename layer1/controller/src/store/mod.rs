@@ -80,7 +80,6 @@ pub(crate) mod metrics;
 pub(crate) mod metrics_push;
 pub(crate) mod operations;
 pub(crate) mod ownerships;
-pub(crate) mod plain_http;
 pub(crate) mod previews;
 pub(crate) mod providers;
 pub(crate) mod provision_requests;

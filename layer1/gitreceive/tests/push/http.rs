@@ -54,6 +54,13 @@ async fn checks_come_in_their_order_with_their_texts() {
     }
     let refused = nobody.send_raw(Request::get(refs)).await.unwrap();
     assert_eq!(refused.headers()["www-authenticate"], "Basic");
+    for client in [&nobody, &known] {
+        let scheme = axum::http::HeaderName::from_static("x-forwarded-proto");
+        let plain = Request::get(refs).header(scheme, "http").unwrap();
+        let refused = client.send_raw(plain).await.unwrap();
+        assert_eq!(refused.status(), 403);
+        assert!(!refused.headers().contains_key("www-authenticate"));
+    }
     assert_eq!(ask(&nobody, Request::get("/.well-known/status")).await.status, 200);
     world.blobs.fail(true);
     let answer = ask(&known, Request::get("/demo.git/info/refs?service=git-x")).await;

@@ -22,6 +22,10 @@ async fn requests_require_the_key() {
     assert_eq!(refused.header(&WWW_AUTHENTICATE), "Basic realm=\"Flynn\"");
     assert!(refused.error().starts_with("401 UNAUTHORIZED: docker login needs"), "{refused:?}");
     assert_eq!(request("/layer/0").await.status, StatusCode::UNAUTHORIZED);
+    let scheme = axum::http::HeaderName::from_static("x-forwarded-proto");
+    let plain = Request::get("/v2/").header(scheme, "http").unwrap();
+    let refused = Reply::read(stranger.send_raw(plain).await.unwrap()).await;
+    assert!(refused.error().starts_with("403 DENIED: plain HTTP is refused"), "{refused:?}");
     let let_in = world.send(Method::GET, "/v2/", "").await;
     assert_eq!(let_in.header("docker-distribution-api-version"), "registry/2.0");
     assert_eq!(let_in.status, StatusCode::OK);

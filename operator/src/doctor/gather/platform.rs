@@ -164,7 +164,6 @@ struct ControllerResponse {
     shared_databases: Vec<SharedDatabase>,
     exposed_databases: Vec<controller_api::ExposedDatabase>,
     receivers: Vec<FailingReceiver>,
-    plain_http_clients: Vec<controller_api::PlainHttpClient>,
     unsafe_apps: Vec<controller_api::UnsafeApp>,
     is_held: bool,
     secrets: Option<controller_api::EncryptionStatus>,
@@ -203,7 +202,6 @@ async fn query_controller(
         shared_databases: databases::shared(&controller, &apps).await,
         exposed_databases: controller.exposed_databases().await.unwrap_or_default(),
         receivers: receivers::observe(&controller, &apps).await,
-        plain_http_clients: controller.plain_http_clients().await.unwrap_or_default(),
         unsafe_apps: controller.unsafe_apps().await.unwrap_or_default(),
         is_held: controller.hold().await.is_ok_and(|hold| hold.held),
         secrets: secrets.ok(),
@@ -227,14 +225,12 @@ async fn add_response(report: &mut ClusterReport, registry: &Client, response: C
         shared_databases,
         exposed_databases,
         receivers,
-        plain_http_clients,
         unsafe_apps,
         secrets,
         ..
     } = response;
     report.platform.secrets = secrets;
     report.platform.failing_receivers = receivers;
-    report.platform.plain_http_clients = plain_http_clients;
     report.platform.unsafe_apps = unsafe_apps;
     report.platform.app_databases = databases;
     report.platform.server_versions = versions;

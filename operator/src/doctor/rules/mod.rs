@@ -15,7 +15,6 @@ mod jobs;
 mod machines;
 mod master_keys;
 mod network;
-mod plain_http;
 mod platform;
 mod receivers;
 mod routes;
@@ -34,7 +33,7 @@ pub(crate) use self::discovery::{Quorum, quorum};
 
 /// All findings, the worst first; those of one severity in order of the rules, from hosts up to domains.
 pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
-    let rules: [fn(&ClusterReport) -> Vec<Finding>; 20] = [
+    let rules: [fn(&ClusterReport) -> Vec<Finding>; 19] = [
         hold::findings,
         hosts::findings,
         machines::findings,
@@ -54,7 +53,6 @@ pub(crate) fn diagnose(report: &ClusterReport) -> Vec<Finding> {
         unsafe_apps::findings,
         backups::findings,
         receivers::findings,
-        plain_http::findings,
     ];
     let mut findings: Vec<_> = rules.iter().flat_map(|rule| rule(report)).collect();
     findings.sort_by_key(|finding| finding.severity);

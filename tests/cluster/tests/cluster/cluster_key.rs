@@ -5,8 +5,8 @@ use std::io::Write as _;
 use std::process::Stdio;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Load, Platform};
-use kit_http::{Client, Request};
+use cluster_tests::{DOMAIN, Load, Platform, routed_client};
+use kit_http::Request;
 
 use crate::examples::Example;
 
@@ -85,7 +85,7 @@ async fn statuses(key: &str) -> anyhow::Result<Vec<u16>> {
     let git = "/site.git/info/refs?service=git-upload-pack";
     let mut statuses = Vec::new();
     for (name, path) in [("controller", "/apps"), ("git", git), ("images", "/v2/")] {
-        let client = Client::builder(&format!("http://{name}.{DOMAIN}")).key(key).build()?;
+        let client = routed_client(name, key)?;
         statuses.push(client.send_raw(Request::get(path)).await?.status().as_u16());
     }
     Ok(statuses)

@@ -4,7 +4,9 @@
 mod writer;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_cluster_with_disk_size, on_host_with_disk_size, until};
+use cluster_tests::{
+    DOMAIN, Platform, controller_client, on_cluster_with_disk_size, on_host_with_disk_size, until,
+};
 use controller_api::{Client, TeamServer};
 use serde_json::json;
 
@@ -20,7 +22,7 @@ const HOST_DISK: &str = "20G";
 const GRACE_SECONDS: i64 = 15;
 
 fn controller(platform: &Platform) -> anyhow::Result<Client> {
-    Ok(Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?)
+    controller_client(&platform.key()?)
 }
 
 async fn server(platform: &Platform) -> anyhow::Result<TeamServer> {

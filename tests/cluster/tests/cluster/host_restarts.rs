@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Node, Platform, on_platform, on_platform_with_disk, retry};
+use cluster_tests::{
+    DOMAIN, Node, Platform, controller_client, on_platform, on_platform_with_disk, retry,
+};
 use controller_api::{Client, Job, JobState, META_APP_NAME, META_TYPE, Release};
 use harness::faults::signal_all;
 use host_api::{ActiveJob, JobStatus};
@@ -45,7 +47,7 @@ fn a_crash_loop_is_reported_backs_off_and_fails_a_deployment() {
 }
 
 fn controller(platform: &Platform) -> anyhow::Result<Client> {
-    Ok(Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?)
+    controller_client(&platform.key()?)
 }
 
 fn flynn(platform: &Platform, app: &str, args: &[&str]) -> anyhow::Result<String> {

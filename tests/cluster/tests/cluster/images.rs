@@ -1,7 +1,7 @@
 //! Images pushed through the registry API, as docker does, are deployed with their configuration.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, on_platform, until};
+use cluster_tests::{DOMAIN, on_platform, routed_client, until};
 use http::header::{CONTENT_TYPE, LOCATION, USER_AGENT};
 use http::{Method, StatusCode};
 use kit_http::{Client, ClientError, Request, Response};
@@ -18,8 +18,7 @@ pub(crate) struct Docker {
 
 impl Docker {
     pub(crate) fn new(password: &str, app: &'static str) -> anyhow::Result<Self> {
-        let registry = Client::builder(&format!("http://images.{DOMAIN}")).key(password);
-        Ok(Self { registry: registry.build()?, app })
+        Ok(Self { registry: routed_client("images", password)?, app })
     }
 
     pub(crate) async fn pull(&self, blob: &Digest) -> Result<Vec<u8>, ClientError> {

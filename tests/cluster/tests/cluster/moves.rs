@@ -12,9 +12,10 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::{
-    DOMAIN, Platform, TIMEOUT, on_host_with_disk_size, on_released_platform, until,
+    DOMAIN, Platform, TIMEOUT, controller_client, on_host_with_disk_size, on_released_platform,
+    until,
 };
-use controller_api::{Client, OperationKind, OperationRequest, OperationStatus};
+use controller_api::{OperationKind, OperationRequest, OperationStatus};
 
 use self::writer::Writer;
 use crate::exact::awkward;
@@ -191,9 +192,8 @@ fn postgres_is_upgraded_and_moves_despite_power_cuts() {
 
 /// Starts a move to a new server, and cuts the power when it reports `step`. The move may fail, if a server is slow to return.
 async fn cut_power_at(platform: &mut Platform, number: u64, step: &str) -> anyhow::Result<()> {
-    let connect = |key: &str| Client::new(&format!("http://controller.{DOMAIN}"), key);
     let key = platform.key()?;
-    let api = connect(&key)?;
+    let api = controller_client(&key)?;
     let id = api.app_resources(APP).await?.pop().and_then(|it| it.id).context("no resource")?;
     let mut request = OperationRequest::for_resource(OperationKind::Move, "postgres", &id);
     (request.options.dedicated, request.options.memory) = (true, Some((512 + number) << 20));
@@ -209,7 +209,7 @@ async fn cut_power_at(platform: &mut Platform, number: u64, step: &str) -> anyho
 
     platform.node.power_cut().await?;
     // The old client's connections are dead.
-    let api = connect(&key)?;
+    let api = controller_client(&key)?;
     until("the controller responds", async || api.apps().await.is_ok()).await?;
     // The worker's claim must expire and both servers must recover, before the copy starts again.
     let followed = api.follow_operation(operation, |message| println!("{}", message.text));

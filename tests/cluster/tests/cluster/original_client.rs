@@ -5,7 +5,7 @@ use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Platform, on_platform, until};
+use cluster_tests::{DOMAIN, Platform, controller_client, on_platform, until};
 use controller_api::{Client, NewJob};
 use host_api::Attachment;
 use host_api::frame::{ClientFrame, ServerFrame, Stream};
@@ -87,7 +87,7 @@ fn layers_are_exported_and_imported_by_both_clients() {
             until(&url, async || platform.fetch(&url).is_ok()).await?;
         }
 
-        let api = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
         let (id, layer) = first_layer(&export)?;
         let url = |id: &str| format!("http://blobstore.discoverd/tarreceive/layers/{id}.squashfs");
         let get = async |app: &str, id: &str| {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::several::{Several, in_job, on, start_server};
-use cluster_tests::{DOMAIN, Node, Platform, TIMEOUT, on_platform, until};
+use cluster_tests::{DOMAIN, Node, Platform, TIMEOUT, controller_client, on_platform, until};
 use discoverd_api::Servers;
 use host_api::META_TEAM;
 use serde_json::json;
@@ -16,8 +16,7 @@ const PROGRAM: &str = "/bin/test-apps";
 #[test]
 fn apps_connect_only_within_their_team() {
     on_platform("teamnetw1", async |platform| {
-        let url = format!("http://controller.{DOMAIN}");
-        let api = controller_api::Client::new(&url, &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
         let registry = discoverd_api::Client::new(&Servers::parse("http://127.0.0.1:1111"))?;
         let address = async |service: &str| {
             let instances = registry.instances_wait(service, TIMEOUT).await?;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use cluster_tests::several::in_namespace;
-use cluster_tests::{Cluster, DOMAIN, Platform, TIMEOUT, on_cluster, until};
+use cluster_tests::{Cluster, Platform, TIMEOUT, controller_client, on_cluster, until};
 use discoverd_api::{Instance, Servers};
 use host_api::HostStatus;
 use serde_json::json;
@@ -21,7 +21,7 @@ use crate::team_networks::dial;
 type Reachable = BTreeMap<String, bool>;
 
 fn controller(platform: &Platform) -> anyhow::Result<controller_api::Client> {
-    Ok(controller_api::Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?)
+    controller_client(&platform.key()?)
 }
 
 fn discoverd() -> anyhow::Result<discoverd_api::Client> {

@@ -11,7 +11,7 @@ impl Client {
         self.http.get_json("/hosts").await
     }
 
-    /// The credentials that were recently sent without TLS, the latest first.
+    /// For the update of a controller that still accepts plain HTTP. Later ones respond 404.
     pub async fn plain_http_clients(&self) -> Result<Vec<PlainHttpClient>, ClientError> {
         self.http.get_json("/plain-http-clients").await
     }

@@ -11,14 +11,12 @@ use crate::identity::auth::Rule::{Authenticated, Build, Public};
 pub(super) fn rows() -> Vec<Row> {
     vec![
         post("/login", Public, ClusterAudit, Cheap, sessions::login, "Log in")
-            .requires_tls()
             .note("A 401 with the reason `totp_required` must be repeated with a one-time code.")
             .takes::<api::Login>()
             .returns::<api::IssuedToken>(),
         post("/logout", Authenticated, ClusterAudit, Cheap, sessions::logout, "Log out").returns::<bodies::AnyObject>(),
         get("/whoami", Build, Unaudited, Cheap, sessions::whoami, "Describe the caller").returns::<api::Whoami>(),
         put("/account/password", Authenticated, ClusterAudit, Cheap, credentials::change_password, "Change the password")
-            .requires_tls()
             .note("Ends the user's other sessions, and returns what still gives access.")
             .takes::<api::PasswordChange>()
             .returns::<api::OtherCredentials>(),
@@ -28,20 +26,16 @@ pub(super) fn rows() -> Vec<Row> {
             .note("Revokes all of them in one transaction, and returns them. Connected repositories stop deploying.")
             .returns::<api::OtherCredentials>(),
         post("/account/totp", Authenticated, ClusterAudit, Cheap, credentials::enroll_totp, "Create a TOTP secret")
-            .requires_tls()
             .note("It takes effect when it is confirmed.")
             .takes::<api::PasswordProof>()
             .returns::<api::TotpEnrollment>(),
         post("/account/totp/confirm", Authenticated, ClusterAudit, Cheap, credentials::confirm_totp, "Enable TOTP")
-            .requires_tls()
             .takes::<api::TotpCode>()
             .returns::<api::RecoveryCodes>(),
         post("/account/totp/recovery-codes", Authenticated, ClusterAudit, Cheap, credentials::replace_recovery_codes, "Replace the recovery codes")
-            .requires_tls()
             .takes::<api::PasswordProof>()
             .returns::<api::RecoveryCodes>(),
         post("/account/totp/disable", Authenticated, ClusterAudit, Cheap, credentials::disable_totp, "Disable TOTP")
-            .requires_tls()
             .takes::<api::PasswordProof>()
             .returns::<bodies::AnyObject>(),
         get("/tokens", Authenticated, Unaudited, Cheap, tokens::list, "List tokens and sessions")

@@ -5,7 +5,6 @@ use controller_api as api;
 use super::row::{Cheap, Row, Unaudited, get};
 use crate::apps::unsafe_apps;
 use crate::identity::auth::Rule::ClusterAdmin;
-use crate::identity::plain_http;
 use crate::observability::doctor::{self, Cache};
 
 #[rustfmt::skip]
@@ -19,9 +18,6 @@ pub(super) fn rows() -> Vec<Row> {
             .note("Runs the checks of `flynn-host doctor`. The result is cached briefly.")
             .extension(Cache::<api::Diagnosis>::new())
             .returns::<api::Diagnosis>(),
-        get("/plain-http-clients", ClusterAdmin, Unaudited, Cheap, plain_http::list, "List clients without TLS")
-            .note("The credentials that reached the router over plain HTTP recently, the latest first.")
-            .returns::<Vec<api::PlainHttpClient>>(),
         get("/unsafe-apps", ClusterAdmin, Unaudited, Cheap, unsafe_apps::list, "List apps in an unsafe state")
             .note("The apps that expose or can lose something in a way that is now refused or prevented.")
             .returns::<Vec<api::UnsafeApp>>(),

@@ -42,7 +42,6 @@ pub(crate) struct Row {
     pub(crate) responses: Vec<Content>,
     /// Whether the response can be `101 Switching Protocols`.
     pub(crate) upgrades: bool,
-    pub(crate) requires_tls: bool,
 }
 
 pub(crate) struct Parameter {
@@ -98,7 +97,6 @@ impl Row {
             body_limit: BodyLimit::SMALL,
             responses: Vec::new(),
             upgrades: false,
-            requires_tls: false,
         }
     }
 
@@ -163,12 +161,6 @@ impl Row {
     /// The connection can switch to the attach protocol.
     pub(crate) fn upgrades(self) -> Self {
         Self { upgrades: true, ..self }
-    }
-
-    /// Refuses plain HTTP, because the request or the response contains a password, a code or a link.
-    pub(crate) fn requires_tls(self) -> Self {
-        let refuse = axum::middleware::from_fn(crate::identity::plain_http::refuse);
-        Self { handler: self.handler.route_layer(refuse), requires_tls: true, ..self }
     }
 
     /// Gives the handler a request extension that all its requests share.

@@ -17,7 +17,6 @@ pub(super) fn rows() -> Vec<Row> {
         get("/sso", ClusterAdmin, Unaudited, Cheap, sso_settings::get, "Get the settings of single sign-on")
             .returns::<api::SsoStatus>(),
         put("/sso", ClusterAdmin, ClusterAudit, Cheap, login::configure, "Configure single sign-on")
-            .requires_tls()
             .note("Roles that are no longer mapped are removed at once, and new ones are granted at the next login.")
             .takes::<api::SsoSettings>()
             .returns::<api::SsoStatus>(),
@@ -28,30 +27,24 @@ pub(super) fn rows() -> Vec<Row> {
             .note("For a removed user, it allows logging in again.")
             .returns::<bodies::AnyObject>(),
         post("/sso/start", Public, ClusterAudit, Cheap, login::start, "Start single sign-on")
-            .requires_tls()
             .returns::<api::SsoRedirect>(),
         post("/sso/finish", Public, ClusterAudit, Cheap, login::finish, "Log in with single sign-on")
-            .requires_tls()
             .takes::<api::SsoCallback>()
             .returns::<api::SsoLogin>(),
         post("/sso/link", Public, ClusterAudit, Cheap, sso::link, "Link an identity")
-            .requires_tls()
             .note("A 401 with the reason `totp_required` must be repeated with a one-time code.")
             .takes::<api::SsoLink>()
             .returns::<api::IssuedToken>(),
         post("/invite/claim", Authenticated, TeamAudit, Cheap, acceptance::claim, "Claim an invitation")
-            .requires_tls()
             .note("Accepts an invitation for the caller's address without a password.")
             .takes::<api::InvitationCode>()
             .returns::<api::Invitation>(),
         post("/login/requests", Public, ClusterAudit, Cheap, approvals::create, "Request a login through a browser")
-            .requires_tls()
             .returns::<api::LoginRequest>(),
         put("/login/approvals/{id}", Authenticated, ClusterAudit, Cheap, approvals::approve, "Approve a login")
             .note("Requires a session. The new session expires with it.")
             .returns::<bodies::AnyObject>(),
         post("/login/redeem", Public, ClusterAudit, Cheap, approvals::redeem, "Log in with an approval")
-            .requires_tls()
             .takes::<api::LoginRedemption>()
             .returns::<api::LoginProgress>(),
         get("/apps/{app}/trust-rules", App(Admin), Unaudited, Cheap, trust_rules::list, "List trust rules")
@@ -63,7 +56,6 @@ pub(super) fn rows() -> Vec<Row> {
             .note("Revokes the tokens that it has issued.")
             .returns::<bodies::AnyObject>(),
         post("/login/exchange", Public, TeamAudit, Cheap, exchange::create, "Exchange a CI job's token")
-            .requires_tls()
             .note("Returns a token with the role deployer on the app, for one hour.")
             .takes::<api::TokenExchange>()
             .returns::<api::IssuedToken>(),

@@ -21,14 +21,12 @@ pub(super) fn rows() -> Vec<Row> {
         delete("/users/{user}", ClusterAdmin, TeamAudit, Cheap, users::delete, "Remove a user")
             .returns::<bodies::AnyObject>(),
         post("/users/{user}/reset", ClusterAdmin, ClusterAudit, Cheap, invitations::create_reset, "Create a reset link")
-            .requires_tls()
             .note("Using it sets the password, disables TOTP and revokes all of the user's tokens.")
             .returns::<api::IssuedInvitation>(),
         get("/invitations", Authenticated, Unaudited, Cheap, invitations::list, "List pending invitations")
             .filtered()
             .returns::<Vec<api::Invitation>>(),
         post("/invitations", Authenticated, TeamAudit, Cheap, invitations::create, "Invite a user")
-            .requires_tls()
             .checks(Admin, "the team or app")
             .note("Replaces the caller's earlier invitation of this address to the same scope.")
             .takes::<api::NewInvitation>()
@@ -40,26 +38,21 @@ pub(super) fn rows() -> Vec<Row> {
             .note("Redirects to the dashboard, if the cluster has one.")
             .downloads("text/plain"),
         post("/invite/inspect", Public, Unaudited, Cheap, acceptance::inspect, "Inspect an invitation")
-            .requires_tls()
             .takes::<api::InvitationCode>()
             .returns::<api::InvitationDetails>(),
         post("/invite/accept", Public, TeamAudit, Cheap, acceptance::accept, "Accept an invitation")
-            .requires_tls()
             .note("Also uses a reset link. Returns a session.")
             .takes::<api::InvitationAcceptance>()
             .returns::<api::IssuedToken>(),
         get("/dashboard", Authenticated, Unaudited, Cheap, setup::dashboard, "Get the dashboard's URL")
             .returns::<api::Dashboard>(),
         post("/setup/link", ClusterAdmin, ClusterAudit, Cheap, setup::create_link, "Create a setup link")
-            .requires_tls()
             .note("Replaces the earlier link. The response is 409 once a user is a cluster admin.")
             .returns::<api::SetupLink>(),
         post("/setup/inspect", Public, Unaudited, Cheap, setup::inspect, "Check a setup link")
-            .requires_tls()
             .takes::<api::InvitationCode>()
             .returns::<bodies::AnyObject>(),
         post("/setup/accept", Public, ClusterAudit, Cheap, setup::accept, "Create the first cluster admin")
-            .requires_tls()
             .note("Returns a session.")
             .takes::<api::FirstAdmin>()
             .returns::<api::IssuedToken>(),

@@ -21,7 +21,7 @@ const NO_CREDENTIALS: &[(&str, &str)] = &[
     ("github_apps", "they belong to a team, and act only through forge_links"),
     ("grants", "they are the roles that credentials use"),
     ("operations", "it is work that has started, with its author's current rights"),
-    ("plain_http_clients", "it only records the use of tokens"),
+    ("plain_http_clients", "earlier versions recorded the use of tokens in it"),
     ("restores", "it is work that has started, with its author's current rights"),
     ("setup_link", "it works only while there is no cluster admin"),
     ("sso_identities", "like a password, it is a way to log in, and a reset unlinks it"),

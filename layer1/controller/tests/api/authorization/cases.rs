@@ -562,7 +562,6 @@ fn cluster() -> Vec<Case> {
         case("GET /backup", ClusterAdmin).accept(JSON).status(404),
         case("GET /hosts", ClusterAdmin),
         case("GET /doctor", ClusterAdmin),
-        case("GET /plain-http-clients", ClusterAdmin),
         case("GET /unsafe-apps", ClusterAdmin),
         case("GET /exposed-databases", ClusterAdmin),
         case("GET /metrics", Viewer),

@@ -33,7 +33,6 @@ mod master_keys;
 mod oidc_profile;
 mod original_client;
 mod pages;
-mod plain_http;
 mod preview_request;
 mod promotion;
 mod protected_routes;

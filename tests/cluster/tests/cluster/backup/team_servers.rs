@@ -4,7 +4,9 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, History, Node, Platform, on_bare_host, on_peered_hosts, until};
+use cluster_tests::{
+    History, Node, Platform, controller_client, on_bare_host, on_peered_hosts, until,
+};
 use controller_api::{Client, DatabaseCluster, TeamServer};
 
 use super::{ROWS, SUM};
@@ -73,7 +75,7 @@ async fn bootstrap(node: Node, options: &[&str]) -> anyhow::Result<Platform> {
 }
 
 fn client(platform: &Platform) -> anyhow::Result<Client> {
-    Ok(Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?)
+    controller_client(&platform.key()?)
 }
 
 fn create_apps(platform: &Platform) -> anyhow::Result<()> {

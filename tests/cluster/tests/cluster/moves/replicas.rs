@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_peered_hosts, until};
-use controller_api::{Client, DatabaseCluster};
+use cluster_tests::{Platform, controller_client, on_peered_hosts, until};
+use controller_api::DatabaseCluster;
 
 use super::session::Session;
 use super::{APP, run};
@@ -21,7 +21,7 @@ fn no_session_reads_the_old_copy_on_three_hosts() {
         first.import_platform()?;
         let options = ["--min-hosts", "3", "--peer-ips", &ips];
         let platform = Platform::bootstrap_with(first, &options).await?;
-        let api = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
         platform.flynn(&["create", "--remote", "", APP])?;
         platform.flynn(&["-a", APP, "resource", "add", "postgres", "--memory", "256MB"])?;
         platform.sql(APP, "CREATE TABLE marker AS SELECT 'old'::text AS state")?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, TIMEOUT, on_host_with_disk_size, until};
+use cluster_tests::{Platform, TIMEOUT, controller_client, on_host_with_disk_size, until};
 use controller_api::{Client, Operation, OperationKind, OperationRequest};
 
 use super::session::Session;
@@ -33,7 +33,7 @@ fn postgres_returns_to_its_source_from_every_stage() {
         node.import_platform()?;
         node.import("postgres15").await?;
         let platform = Platform::bootstrap_with(node, &[]).await?;
-        let api = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
         platform.flynn(&["create", "--remote", "", APP])?;
         platform.flynn(&["-a", APP, "resource", "add", "postgres", "--version", "15"])?;
         POSTGRES.query(&platform, SCHEMA)?;

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{DOMAIN, Platform, on_platform_with_disk, until};
+use cluster_tests::{DOMAIN, Platform, controller_client, on_platform_with_disk, until};
 use controller_api::{Client, JobState, META_APP_NAME, META_TYPE, Release};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -45,7 +45,7 @@ fn interrupted_pushes_are_atomic() {
         output.with_context(|| platform.node.log())?;
         let usual = started.elapsed();
         until_page(&platform, &page(), "text-0").await?;
-        let controller = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let controller = controller_client(&platform.key()?)?;
         let mut world = World { platform, developer, controller };
         let mut random = StdRng::seed_from_u64(seed);
         let cuts = std::iter::once(Cut::Gitreceive).chain([Cut::Power].repeat(power_cuts));

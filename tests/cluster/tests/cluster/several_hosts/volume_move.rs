@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
-use cluster_tests::{Cluster, DOMAIN, Node, TIMEOUT, until};
+use cluster_tests::{Cluster, DOMAIN, Node, TIMEOUT, controller_client, until};
 use controller_api::{Client, MoveStep, VolumeMove};
 use harness::faults::signal_all;
 use host_api::{ActiveJob, JobStatus, VolumeInfo, VolumeMoveState as State};
@@ -147,7 +147,7 @@ impl Ledger {
         let web = json!({"args": args, "ports": [port], "volumes": [volume]});
         platform.app(APP, &json!({ "web": web })).await?;
         super::members::scale_up(cluster, APP, "web", 1).await?;
-        let api = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
         let writes = Arc::new(Writes::default());
         let ledger = Self { api, _writer: writes.start(([127, 0, 0, 1], 80).into()), writes };
         if host_with_job(cluster, APP, "web")? == 0 {

@@ -1,7 +1,7 @@
 //! A restore continues after its worker is killed and after a power cut, and keeps the data that it replaces.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_platform_with_disk, until};
+use cluster_tests::{Platform, controller_client, on_platform_with_disk, until};
 use controller_api::{Client, OperationStatus, Restore};
 use harness::hosts::Hosts;
 use kit_backup::age::Identity;
@@ -47,7 +47,7 @@ fn a_restore_survives_killed_workers_and_power_cuts() {
         ensure!(refusal.contains("--identity"), "{refusal}");
         let databases = count_databases(&platform)?;
 
-        let api = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
         let start =
             format!("-a shop backup restore --replace -y -d --json --identity {}", key.display());
         for (index, faults) in RESTORES.into_iter().enumerate() {

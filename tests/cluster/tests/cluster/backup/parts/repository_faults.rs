@@ -2,7 +2,7 @@
 //! do not stop the next backup.
 
 use anyhow::{Context as _, ensure};
-use cluster_tests::{DOMAIN, Platform, on_platform_with_disk, retry, until};
+use cluster_tests::{Platform, controller_client, on_platform_with_disk, retry, until};
 use controller_api::{Client, OperationStatus, Restore, RestoreKind};
 use harness::hosts::Hosts;
 use kit_ids::OperationId;
@@ -60,7 +60,7 @@ fn snapshots_survive_faults_during_backups_prunes_and_restores() {
         red.create_app(APP, &["postgres"]).await?;
         red.sql(APP, ROWS)?;
         let sum = red.sql(APP, SUM)?;
-        let api = Client::new(&format!("http://controller.{DOMAIN}"), &platform.key()?)?;
+        let api = controller_client(&platform.key()?)?;
 
         // What a host has acknowledged is on its disk.
         platform.flynn(&[
