@@ -143,7 +143,7 @@ install_packages() {
   if unshare --net ip link add probe type wireguard 2>/dev/null &&
     ! apt-get install --yes --no-remove --no-install-recommends -o DPkg::Lock::Timeout=600 wireguard-tools >"$work/log" 2>&1 9>&-; then
     tail -n 20 "$work/log" >&2
-    echo 'warning: apt cannot install wireguard-tools, without which traffic between hosts cannot be encrypted' >&2
+    echo 'warning: apt cannot install wireguard-tools, which a cluster of several hosts needs' >&2
   fi
   rm -rf "$work"
   work=''

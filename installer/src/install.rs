@@ -53,7 +53,7 @@ pub struct InstallArgs {
     /// Comma-separated IP addresses of all hosts of a new cluster. Run the same command on each: the first one bootstraps.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// Do not encrypt the traffic between hosts, even if all of them have WireGuard.
+    /// Do not encrypt the traffic between hosts. Required if one of several hosts has no WireGuard.
     #[arg(long)]
     no_encryption: bool,
     /// ADDRESS:ENDPOINT:KEY for each of --peer-ips, from `flynn install`.
@@ -100,6 +100,7 @@ pub struct InstallArgs {
 /// Checks the machine, starts the daemon and bootstraps the platform.
 pub async fn run(
     mut args: InstallArgs,
+    create_key: impl join::CreateKey,
     import_images: impl ImportImages,
     find_conflicts: impl FindConflicts,
 ) -> anyhow::Result<()> {
@@ -142,6 +143,14 @@ pub async fn run(
         return Err(hinted("this host's restore is incomplete", "pass --from-backup again"));
     }
     checks::run(&settings, &data_dir).await?;
+    if let Some(peers) = peers.as_ref().filter(|_| settings.is_new && !args.no_encryption) {
+        // The key only shows that this host can use WireGuard. The bootstrap checks the other hosts.
+        let daemon_args = [init::configured_args(), args.daemon.clone()].concat();
+        if let Err(error) = create_key(&daemon_args, peers.own).await {
+            let fix = "fix this, then run the command again";
+            return Err(operator::unencrypted_refusal(&format!("{error:#}"), fix));
+        }
+    }
     if settings.is_new && is_first && backup.is_none() && !args.no_client {
         trial::check_resolves(&settings.domain.to_string()).await?;
     }

@@ -38,7 +38,7 @@ pub struct BootstrapArgs {
     /// Private network for jobs, of which each host gets a /24. [default: 10.57.0.0/16, or the backup's]
     #[arg(long, value_name = "CIDR")]
     network: Option<String>,
-    /// Do not encrypt the traffic between hosts, even if all of them have WireGuard.
+    /// Do not encrypt the traffic between hosts. Required if one of several hosts has no WireGuard.
     #[arg(long)]
     no_encryption: bool,
     /// Start only service discovery and the overlay network. Run it again to start them on added hosts.

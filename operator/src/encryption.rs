@@ -129,8 +129,33 @@ pub(crate) async fn check_admission(target: &Target, ips: &[Ipv4Addr]) -> anyhow
     }
 }
 
-/// Turns encryption on before a new cluster's bootstrap, if it `is_wanted` and all hosts support it. Otherwise it
-/// prints why not, and returns that notice. It does nothing once a bootstrap has begun.
+/// Fails if this is the only host of a cluster without WireGuard. A cluster of several hosts in the mode `off` has made
+/// that choice already.
+pub(crate) async fn check_second_host(target: &Target) -> anyhow::Result<()> {
+    // `admit` needs no daemon on this machine.
+    let Ok(own) = switch::query(own_host(target)?).await else { return Ok(()) };
+    if own.status.mode != EncryptionMode::Off || !own.members.is_empty() {
+        return Ok(());
+    }
+    let reason = own.status.unsupported.unwrap_or_else(|| "WireGuard is not enabled".to_owned());
+    Err(unencrypted_refusal(
+        &reason,
+        "run `flynn-host encryption enable`, then add the host with `flynn-host join-token`",
+    ))
+}
+
+/// The error for several hosts without WireGuard.
+pub fn unencrypted_refusal(reason: &str, fix: &str) -> anyhow::Error {
+    hinted(
+        format!("traffic between hosts would not be encrypted: {reason}"),
+        format!(
+            "{fix}. To accept that whoever can read the hosts' network can take over the cluster, pass --no-encryption"
+        ),
+    )
+}
+
+/// Turns encryption on before a new cluster's bootstrap if it `is_wanted`, and fails if one of several hosts does not
+/// support it. Returns the notice for a cluster that stays unencrypted. It does nothing once a bootstrap has begun.
 pub async fn encrypt_new_cluster(
     options: &Options,
     is_wanted: bool,
@@ -162,11 +187,14 @@ pub async fn encrypt_new_cluster(
         print(&format!("{ENCRYPTED}\n"));
         return Ok(String::new());
     };
-    let is_alone = own.members.is_empty() && options.peer_ips.len() <= 1;
-    let notice = match is_alone {
-        true => format!("note: traffic to hosts that join later will not be encrypted: {reason}\n"),
-        false => format!("warning: {UNENCRYPTED}: {reason}\n"),
-    };
+    // A single host has no such traffic, and `check_second_host` guards its growth.
+    if own.members.is_empty() && options.peer_ips.len() <= 1 && options.min_hosts <= Some(1) {
+        return Ok(String::new());
+    }
+    if is_wanted {
+        return Err(unencrypted_refusal(&reason, "fix this, then run the command again"));
+    }
+    let notice = format!("warning: {UNENCRYPTED}: {reason}\n");
     print(&notice);
-    Ok(if is_alone { String::new() } else { notice })
+    Ok(notice)
 }

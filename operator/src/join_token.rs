@@ -23,6 +23,9 @@ pub struct JoinTokenArgs {
     /// How many hosts can join with the token, at most 100.
     #[arg(long, default_value_t = 1, value_parser = value_parser!(u8).range(1..=100))]
     uses: u8,
+    /// Accept that the traffic to the new hosts is not encrypted. Required if the cluster has one host, and no WireGuard.
+    #[arg(long)]
+    no_encryption: bool,
     /// Revoke all tokens of this host instead.
     #[arg(long, conflicts_with_all = ["ttl", "uses"])]
     revoke: bool,
@@ -49,6 +52,9 @@ pub(crate) async fn run(args: JoinTokenArgs, target: &Target) -> anyhow::Result<
     if status.discoverd.is_none() {
         let hint = "run this on a host of the cluster, or create one with `flynn-host install`";
         return Err(hinted(format!("{} is not part of a cluster", status.id), hint));
+    }
+    if !args.no_encryption {
+        crate::encryption::check_second_host(target).await?;
     }
     let jobs: Vec<_> = host.jobs().await.context("cannot list the jobs")?.into_values().collect();
     let uses = args.uses.into();

@@ -46,7 +46,7 @@ pub use self::bootstrap::{bootstrap, no_discovery_server, set_network as set_job
 pub use self::dashboard::dashboard_notice;
 pub use self::default_backup::{nightly_backup_location, schedule_default_backup};
 pub use self::doctor::{UPDATE_NOTICE, cluster_hosts, diagnose_cluster};
-pub use self::encryption::encrypt_new_cluster;
+pub use self::encryption::{encrypt_new_cluster, unencrypted_refusal};
 pub use self::growth::{Growth, Joined};
 pub use self::job_network::{JobNetwork, check_job_network, choose_job_network};
 pub use self::output::{format_error, hinted, stdout};

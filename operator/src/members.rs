@@ -21,6 +21,9 @@ pub struct MemberArgs {
     /// IP addresses of the hosts.
     #[arg(required = true)]
     ips: Vec<Ipv4Addr>,
+    /// Accept that the traffic to the new hosts is not encrypted. Required if the cluster has one host, and no WireGuard.
+    #[arg(long)]
+    no_encryption: bool,
 }
 
 #[derive(Debug, Args)]
@@ -40,6 +43,9 @@ pub struct DemoteArgs {
 
 pub(crate) async fn admit(args: MemberArgs, hosts: &Hosts, target: &Target) -> anyhow::Result<()> {
     crate::encryption::check_admission(target, &args.ips).await?;
+    if !args.no_encryption {
+        crate::encryption::check_second_host(target).await?;
+    }
     broadcast(hosts, &MemberChange { add: args.ips, remove: Vec::new() }).await
 }
 

@@ -133,7 +133,9 @@ async fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             let target = Target { host_url: cli.host_url, ..Target::default() };
             return admin_cli::run(args, &target, VERSION).await;
         }
-        Command::Install(args) => install::run(args, import_images, find_conflicts).await?,
+        Command::Install(args) => {
+            install::run(args, daemon::create_key, import_images, find_conflicts).await?;
+        }
         Command::Join(args) => {
             let (identify, create_key) = (daemon::identify, daemon::create_key);
             join::run(args, VERSION, identify, create_key, import_images, find_conflicts).await?;

@@ -60,7 +60,7 @@ pub(crate) struct Args {
     /// They then connect only through WireGuard, on UDP port 1115
     #[arg(long, value_name = "addresses", value_delimiter = ',')]
     public_ips: Vec<Ipv4Addr>,
-    /// Do not encrypt the traffic between hosts, even if all of them have WireGuard
+    /// Do not encrypt the traffic between hosts. Required if one of several hosts has no WireGuard
     #[arg(long, conflicts_with = "public_ips")]
     no_encryption: bool,
     /// HTTP port; defaults to 80

@@ -46,11 +46,12 @@ impl Laptop {
         self.write(&format!("{step}.out"), &lines.collect::<String>());
     }
 
-    /// `facts` take precedence over those of an empty host.
+    /// `facts` take precedence over those of an empty host, which has WireGuard unless they contain `old-kernel`.
     fn host(&self, n: u8, facts: &str) {
+        let wireguard = if facts.contains("old-kernel") { "" } else { "has-wireguard=yes" };
         let empty =
             format!("machine={n} hostname=host{n} default-address=10.0.0.{n} address=10.0.0.{n}");
-        self.respond(&format!("h{n}.inspect"), &format!("{facts} {empty}"));
+        self.respond(&format!("h{n}.inspect"), &format!("{facts} {empty} {wireguard}"));
         let sources: String =
             (1..=9).map(|peer| format!("source-10.0.0.{peer}=10.0.0.{n} ")).collect();
         self.respond(&format!("h{n}.probe"), &format!("{facts} {sources}"));
@@ -242,6 +243,9 @@ async fn installation_continues_from_the_state_of_the_hosts() {
         "h2|dd|of=/upload.deb|seek=8|oflag=seek_bytes|conv=notrunc|bs=1M|status=none".to_owned(),
         format!("h2|unpack|{checksum}"),
         format!("h3|prepare|{checksum}"),
+        "h2|wireguard".to_owned(),
+        "h1|wireguard".to_owned(),
+        "h3|wireguard".to_owned(),
         format!("h1|{install}"),
         format!("h3|{install}"),
         format!("h2|{install}"),
@@ -275,12 +279,12 @@ async fn keys_are_exchanged_before_any_daemon_starts() {
     let expected = ["h1|wireguard|key", "h2|wireguard|key", "h3|wireguard|key", &start];
     assert_eq!(laptop.changes()[..4], expected);
 
-    laptop.host(1, "version=1");
-    laptop.is_refused(public, &["h1: its kernel has no WireGuard"]).await;
-    let output = laptop.install("h1 h2 h3").await;
-    let warning = "will not be encrypted: no WireGuard in the kernel of h1\n";
-    assert!(output.err.contains(warning), "{output:?}");
-    assert_eq!(laptop.changes()[0], install);
+    laptop.host(1, "version=1 old-kernel=yes");
+    laptop.is_refused(public, &["h1: its kernel has no WireGuard, which"]).await;
+    laptop.is_refused("h1 h2 h3", &["h1: its kernel has no WireGuard: use Linux 5.6"]).await;
+    laptop.install("--no-encryption h1 h2 h3").await;
+    assert_eq!(laptop.changes()[0], format!("{install}|--no-encryption"));
+    assert_eq!(laptop.install("--check h1").await.status, 0);
 
     laptop.host(1, &format!("{MEMBER} version=1 has-wireguard=yes wireguard-key=k1"));
     let begun = "h1: its installation began with encryption";

@@ -28,6 +28,7 @@ struct World {
     largest_packet: Option<u32>,
     unsupported: [Option<String>; 3],
     is_behind_nat: bool,
+    is_alone: bool,
 }
 
 type Shared = Arc<Mutex<World>>;
@@ -60,6 +61,7 @@ impl World {
         Some(match path {
             "/host/status" => json!({"id": format!("host{host}"), "pid": 1, "version": "dev",
                 "url": format!("http://{}:{}", ip(host), self.port)}),
+            "/host/health" if self.is_alone => json!({"members": []}),
             // The first host does not know the third.
             "/host/health" => json!({"members": [ip((host + 1) % 3)]}),
             "/host/encryption" => json!(EncryptionStatus {
@@ -190,14 +192,17 @@ async fn hosts_that_need_the_tunnel_keep_it() {
 }
 
 #[tokio::test]
-async fn a_new_cluster_is_encrypted_or_told_why_not() {
+async fn several_hosts_are_unencrypted_only_by_choice() {
     let (fake, dir) = (Fake::new().await, tempfile::tempdir().unwrap());
     let mut options = Options::new(dir.path());
     options.local_host_url = fake.target.host_url.clone().unwrap();
     let encrypt = async |is_wanted| encrypt_new_cluster(&options, is_wanted, |_| {}).await.unwrap();
 
     fake.world().unsupported[2] = Some("no module".to_owned());
-    assert_eq!(encrypt(true).await, format!("warning: {UNENCRYPTED}: host2: no module\n"));
+    let refused = encrypt_new_cluster(&options, true, |_| {}).await.unwrap_err();
+    let refused = format_error(&refused);
+    assert!(refused.contains("not be encrypted: host2: no module"), "{refused}");
+    assert!(refused.contains("pass --no-encryption"), "{refused}");
     assert!(fake.switch.enable().await.unwrap_err().to_string().ends_with("host2: no module"));
     assert_eq!(fake.world().modes, [Off; 3]);
     check_admission(&fake.target, &[ip(7)]).await.unwrap();
@@ -212,4 +217,17 @@ async fn a_new_cluster_is_encrypted_or_told_why_not() {
     std::fs::write(dir.path().join("bootstrap.json"), "").unwrap();
     assert_eq!(encrypt(true).await, "");
     assert_eq!(fake.world().modes, [Off; 3]);
+}
+
+#[tokio::test]
+async fn an_unencrypted_host_gets_a_second_one_only_by_choice() {
+    let fake = Fake::new().await;
+    check_second_host(&fake.target).await.unwrap();
+
+    fake.world().is_alone = true;
+    let refused = format_error(&check_second_host(&fake.target).await.unwrap_err());
+    assert!(refused.contains("run `flynn-host encryption enable`"), "{refused}");
+
+    fake.world().modes = [Required; 3];
+    check_second_host(&fake.target).await.unwrap();
 }

@@ -196,7 +196,7 @@ impl Cluster {
     pub async fn add(&mut self) -> anyhow::Result<&mut Node> {
         let peers: Vec<_> = self.nodes().map(|node| node.host.ip).collect();
         let mut node = self.next_machine()?;
-        self.operator(&["admit", &node.host.ip.to_string()])?;
+        self.operator(&["admit", "--no-encryption", &node.host.ip.to_string()])?;
         node.host.init(&binaries()?, &peers)?;
         node.start_daemon().await?;
         self.others.push(node);

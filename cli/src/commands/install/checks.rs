@@ -91,7 +91,7 @@ pub(super) async fn check<'a>(
     if hosts.len() == all.len() {
         match_earlier_run(&mut hosts, &mut problems);
     }
-    let warning = wireguard::check(&hosts, args, &mut problems);
+    wireguard::check(&hosts, args, &mut problems);
     // With public addresses, the hosts may reach each other only once they have keys. A host that an interrupted run
     // has started with keys cannot reach those that it has not started.
     let has_keys =
@@ -102,9 +102,6 @@ pub(super) async fn check<'a>(
     let version =
         if downloads { release::choose(&hosts, &mut problems, context).await? } else { None };
     if problems.0.is_empty() {
-        if let Some(warning) = warning {
-            context.stderr(warning)?;
-        }
         return Ok((hosts, version));
     }
     Err(Error::msg(format!(

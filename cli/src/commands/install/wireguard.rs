@@ -1,33 +1,34 @@
 //! Exchanges the hosts' WireGuard keys over SSH, before their daemons start. If that is impossible, the bootstrap
-//! enables encryption through the daemons, or says why it cannot.
+//! enables encryption through the daemons, or fails.
 
 use super::checks::{Host, PURGE, Problems};
 use super::{Args, step};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
-/// Finds the hosts that contradict the options. Returns a warning if the cluster will not be encrypted.
-pub(super) fn check(hosts: &[Host<'_>], args: &Args, problems: &mut Problems) -> Option<String> {
+/// Finds the hosts that contradict the options, or that would leave the cluster unencrypted.
+pub(super) fn check(hosts: &[Host<'_>], args: &Args, problems: &mut Problems) {
     if hosts.iter().any(|host| host.facts.has("has-bootstrap")) {
-        return None;
+        return;
     }
-    let mut lacking = Vec::new();
     for Host { ssh, facts, .. } in hosts {
         if args.no_encryption && facts.has("has-state") && facts.has("wireguard-key") {
             let remedy = format!("omit --no-encryption, or delete all its data with `{PURGE}`");
             problems.add(ssh, format!("its installation began with encryption: {remedy}"));
         }
-        if !facts.has("has-wireguard") {
-            lacking.push(ssh.destination.as_str());
-            if !args.public_ips.is_empty() {
-                problems.add(ssh, "its kernel has no WireGuard, which --public-ips requires");
-            }
+        if facts.has("has-wireguard") {
+            continue;
+        }
+        if !args.public_ips.is_empty() {
+            problems.add(ssh, "its kernel has no WireGuard, which --public-ips requires");
+        } else if hosts.len() > 1 && !args.no_encryption {
+            problems.add(
+                ssh,
+                "its kernel has no WireGuard: use Linux 5.6 or later, or pass --no-encryption to accept that \
+                 whoever can read the hosts' network can take over the cluster",
+            );
         }
     }
-    let lacking = lacking.join(", ");
-    (hosts.len() > 1 && !lacking.is_empty() && !args.no_encryption).then(|| {
-        format!("warning: traffic between hosts will not be encrypted: no WireGuard in the kernel of {lacking}")
-    })
 }
 
 /// Installs wireguard-tools and creates the keys. Returns the value of `flynn-host install --wireguard-peers`.

@@ -40,7 +40,11 @@ fn a_cluster_is_installed_over_ssh() {
         for (node, port) in servers.iter().zip([22, 22, 2200]) {
             daemons.push(start_sshd(&node.host, &key, port)?);
         }
-        let install = format!("flynn install --domain {DOMAIN} --package {}", package.display());
+        // The kernel may have no WireGuard.
+        let install = format!(
+            "flynn install --no-encryption --domain {DOMAIN} --package {}",
+            package.display()
+        );
         names_bad_hosts(&laptop, servers, &install)?;
 
         servers.iter().try_for_each(Node::import_platform)?;

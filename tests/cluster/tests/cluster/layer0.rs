@@ -201,6 +201,8 @@ impl Page {
             if ["bootstrap", "update", "image"].contains(&word) {
                 command.arg("--data-dir").arg(node.data_dir());
             }
+            // The kernel may have no WireGuard.
+            command.args((word == "bootstrap").then_some("--no-encryption"));
         }
         command.env("PATH", format!("{}:{}", binaries()?.display(), std::env::var("PATH")?));
         command.env("FLYNN_HOST_CONFIG", node.host.config_path());

@@ -236,7 +236,8 @@ impl Keeper {
             }
         }
         let on = on.context("no host is on")?;
-        let admitted = on.host.flynn_host(&self.bin, &["admit", &ip]).output()?;
+        let admitted =
+            on.host.flynn_host(&self.bin, &["admit", "--no-encryption", &ip]).output()?;
         ensure!(admitted.status.success(), "{}", String::from_utf8_lossy(&admitted.stderr));
         let bin = self.bin.clone();
         let member = self.members.get_mut(id).context("it was just made")?;

@@ -13,7 +13,7 @@ const TIMEOUT: u32 = 300;
 /// Under load, two hosts join with one token. Without another command, there are three voters and a replicated platform.
 pub(super) async fn grow_to_three_hosts(cluster: &mut Cluster) -> anyhow::Result<()> {
     let loads = loads(&[&cluster.platform.node])?;
-    let token = cluster.operator(&["join-token", "--uses", "2"])?;
+    let token = cluster.operator(&["join-token", "--no-encryption", "--uses", "2"])?;
     let second = cluster.next_machine()?;
     // Later builds would otherwise fetch their large layers through wireguard-go.
     second.import_platform()?;
