@@ -57,6 +57,12 @@ pub(crate) async fn run(import: Import, context: &mut Context<'_>) -> Result<()>
     for command in copies.iter().chain(&scale) {
         context.stdout(format!("  {command}"))?;
     }
+    if plan.description.private {
+        context.stdout("\nThe app has no route. To add one for the networks that may reach it:")?;
+        for command in plan.route_commands() {
+            context.stdout(format!("  {command}"))?;
+        }
+    }
     context.stdout(format!("  flynn -a {name} route check"))
 }
 

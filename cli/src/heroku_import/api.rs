@@ -38,6 +38,7 @@ pub(super) struct App {
     pub(super) name: String,
     pub(super) build_stack: Named,
     pub(super) space: Option<Named>,
+    pub(super) internal_routing: Option<bool>,
 }
 
 #[derive(Deserialize)]

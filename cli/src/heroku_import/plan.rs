@@ -30,6 +30,8 @@ pub(super) struct Plan {
     pub(super) warnings: Vec<String>,
     /// `TYPE=COUNT` for each process type that runs on Heroku and is stopped here.
     pub(super) workers: Vec<String>,
+    /// The custom domains of a private app, which get no routes.
+    unrouted_domains: Vec<String>,
 }
 
 impl Plan {
@@ -41,7 +43,8 @@ impl Plan {
         plan.copied.insert(0, ("Variables", plan.description.env.len().to_string()));
         plan.add_formation(heroku);
         plan.add_buildpacks(heroku);
-        plan.add_domains_and_drains(heroku);
+        plan.add_domains(heroku);
+        plan.add_drains(heroku);
         plan.not_copied.push(
             "the code, the data of all databases, certificates, collaborators, pipelines and webhooks".to_owned(),
         );
@@ -73,6 +76,17 @@ impl Plan {
             });
         }
         commands
+    }
+
+    /// The commands that make a private app reachable.
+    pub(super) fn route_commands(&self) -> Vec<String> {
+        let mut domains = Vec::from_iter(self.unrouted_domains.iter().map(String::as_str));
+        if domains.is_empty() {
+            domains.push("DOMAIN");
+        }
+        let name = &self.description.name;
+        let command = |domain| format!("flynn -a {name} route add {domain} --allow NETWORKS");
+        domains.into_iter().map(command).collect()
     }
 
     fn add_variables(&mut self, heroku: &HerokuApp) {
@@ -220,17 +234,27 @@ impl Plan {
         }
     }
 
-    fn add_domains_and_drains(&mut self, heroku: &HerokuApp) {
-        for domain in heroku.domains.iter().filter(|it| it.kind == "custom") {
-            self.copied.push(("Domain", domain.hostname.clone()));
-            self.description.domains.push(domain.hostname.clone());
-        }
-        if let Some(space) = &heroku.app.space {
-            self.warnings.push(format!(
-                "the restrictions of the Private Space {} are not copied: the app is public unless you restrict its routes before the first push",
-                space.name
-            ));
-        }
+    /// Heroku's router limits who reaches an app with internal routing or in a Private Space, so it gets no routes.
+    fn add_domains(&mut self, heroku: &HerokuApp) {
+        let custom = heroku.domains.iter().filter(|it| it.kind == "custom");
+        let domains = Vec::from_iter(custom.map(|it| it.hostname.clone()));
+        let reason = match (heroku.app.internal_routing, &heroku.app.space) {
+            (Some(true), _) => "it has internal routing".to_owned(),
+            (_, Some(space)) => format!("it is in the Private Space {}", space.name),
+            (_, None) => {
+                self.copied.extend(domains.iter().map(|domain| ("Domain", domain.clone())));
+                self.description.domains = domains;
+                return;
+            }
+        };
+        self.description.private = true;
+        self.copied.push(("Access", format!("private, because {reason}")));
+        let left_out = domains.iter().map(|domain| format!("domain {domain}: the app is private"));
+        self.not_copied.extend(left_out);
+        self.unrouted_domains = domains;
+    }
+
+    fn add_drains(&mut self, heroku: &HerokuApp) {
         for drain in &heroku.drains {
             if let Some(addon) = &drain.addon {
                 self.not_copied.push(format!(

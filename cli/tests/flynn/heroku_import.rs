@@ -129,6 +129,29 @@ At the switch, after you have stopped all dynos on Heroku:
 }
 
 #[tokio::test]
+async fn an_app_with_internal_routing_is_private() {
+    let cluster = TestCluster::start().await;
+    let mut user = TestUser::of(&cluster);
+    let mut responses = responses();
+    responses["/apps/shop"]["internal_routing"] = json!(true);
+    for list in ["addons", "addon-attachments", "log-drains"] {
+        responses[format!("/apps/shop/{list}")] = json!([]);
+    }
+    let _mock = Mock::start(&mut user, &responses);
+
+    let output = user.flynn("import --heroku shop").await;
+    let end = "\
+The app has no route. To add one for the networks that may reach it:
+  flynn -a shop route add shop.test --allow NETWORKS
+  flynn -a shop route add www.shop.test --allow NETWORKS
+  flynn -a shop route check
+";
+    assert!(output.out.ends_with(end), "{output:?}");
+    assert!(cluster.api().app("shop").await.unwrap().private);
+    assert_eq!(cluster.api().app_routes("shop").await.unwrap(), []);
+}
+
+#[tokio::test]
 async fn every_database_gets_a_command_that_copies_it() {
     let cluster = TestCluster::start().await;
     let mut user = TestUser::of(&cluster);
@@ -193,6 +216,7 @@ async fn a_dry_run_needs_no_cluster_and_names_what_is_shared_or_left_out() {
         "1|   Buildpack:  heroku/nodejs",
         "1|   Buildpack:  heroku-community/apt",
         "1|   Buildpack:  git.example.test/own.git#v1",
+        "1|   Access:     private, because it is in the Private Space vault",
         "1| ",
         "1| Not copied:",
         "1|   variable JDBC_URL: it has the credentials of a database on Heroku. …",
@@ -201,7 +225,6 @@ async fn a_dry_run_needs_no_cluster_and_names_what_is_shared_or_left_out() {
         "1|   the code, the data of all databases, …",
         "2| warning: postgresql-6 belongs to the Heroku app billing: the new database is not shared with it",
         "2| warning: LEGACY_URL points to a database that is not an add-on: …",
-        "2| warning: the restrictions of the Private Space vault are not copied: …",
     ];
     TestUser::check(&user.flynn("import --heroku shop -n store --dry-run").await, 0, &lines);
 }

@@ -86,6 +86,9 @@ pub struct AppDescription {
     /// The jobs that the first push starts.
     pub processes: ProcessCounts,
     pub databases: Vec<DescribedDatabase>,
+    /// Whether the app gets no route for its default domain.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub private: bool,
     /// Each gets an HTTP route, besides the default domain.
     pub domains: Vec<String>,
     pub drains: Vec<DescribedDrain>,

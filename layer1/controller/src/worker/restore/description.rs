@@ -112,7 +112,8 @@ fn check(description: &AppDescription) -> Result<()> {
 
 /// The saved form, and a warning for each drain that is refused.
 async fn plan(controller: &Controller, description: &AppDescription) -> (Plan, Vec<String>) {
-    let mut saved = SavedApp::new(App::named(&description.name));
+    let private = description.private;
+    let mut saved = SavedApp::new(App { private, ..App::named(&description.name) });
     let sized = description.process_types.iter().map(|(name, process)| {
         (name.clone(), ProcessType { resources: process.resources.clone(), ..Default::default() })
     });
@@ -122,7 +123,8 @@ async fn plan(controller: &Controller, description: &AppDescription) -> (Plan, V
     saved.processes.clone_from(&description.processes);
 
     let domain = controller.config().default_route_domain.clone();
-    let default = domain.as_ref().map(|domain| format!("{}.{domain}", description.name));
+    let default = domain.as_ref().filter(|_| !private);
+    let default = default.map(|domain| format!("{}.{domain}", description.name));
     let route = |domain: &String| Route { drain_backends: true, ..Route::http(domain, "") };
     saved.routes = default.iter().chain(&description.domains).map(route).collect();
 
