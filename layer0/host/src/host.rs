@@ -141,13 +141,17 @@ pub(crate) fn is_reserved_service(job: &Job, name: &str) -> bool {
     host_api::is_platform_service(name) && !is_own
 }
 
-/// Whether a job is confined, and the ports on which it serves confined jobs: those of the controller's API.
+/// What a job may not reach, and the ports on which it serves confined jobs: those of the controller's API.
 pub(crate) fn confinement(job: &Job) -> host_network::Confinement {
     let is_open = |port: &&host_api::Port| {
         job.partition == "system" && port.service.as_ref().is_some_and(|it| it.name == "controller")
     };
     let open_ports = job.config.ports.iter().filter(is_open).map(|port| port.port).collect();
-    host_network::Confinement { is_confined: job.is_confined(), open_ports }
+    host_network::Confinement {
+        is_confined: job.is_confined(),
+        is_public_only: job.is_public_only(),
+        open_ports,
+    }
 }
 
 /// Whether a job is a database server or belongs to one. These system jobs run the apps' SQL, so

@@ -62,7 +62,7 @@ pub use config::{
     ContainerConfig, Device, HealthCheck, INSTANCE_CHECK_TIMES_OUT, MAX_STOP_TIMEOUT, Mount,
     Nanoseconds, Port, Service, VolumeBinding,
 };
-pub use confinement::{DASHBOARD_SERVICE, META_CONFINED};
+pub use confinement::{DASHBOARD_SERVICE, META_CONFINED, META_PREVIEW_FORK};
 pub use conflict::{ConflictKind, NetworkConflict};
 pub use copies::{CopyConsent, VolumeCopies};
 pub use credential::{

@@ -63,12 +63,14 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// A job's part in the rules for confined jobs, which can connect only to the controller (ADR 29).
+/// What a job may not reach although its partition may, and its part in the rules for confined jobs (ADR 29).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Confinement {
     /// Whether the job reaches only DNS and the [`open_ports`](Self::open_ports) of other jobs.
     pub is_confined: bool,
+    /// Whether it reaches only public addresses outside the cluster.
+    pub is_public_only: bool,
     /// Its TCP ports that confined jobs may reach.
     pub open_ports: BTreeSet<u16>,
 }

@@ -313,8 +313,8 @@ fn sets(
 }
 
 /// The groups of all hosts' jobs, as a map for senders and as a set for receivers; this host's jobs
-/// that are not of the default team; its confined jobs, and the ports that are open to such jobs; the ports of its teams'
-/// database servers, and those of the default team's.
+/// that are not of the default team; its confined jobs, and the ports that are open to such jobs; its jobs that reach no
+/// private networks; the ports of its teams' database servers, and those of the default team's.
 fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> String {
     let remote = remote_groups.iter().flat_map(|(ip, group)| group_elements(*ip, *group));
     let all: Vec<_> = leases.values().flat_map(isolation_elements).chain(remote).collect();
@@ -326,6 +326,7 @@ fn group_sets(leases: &BTreeMap<JobId, Lease>, remote_groups: &RemoteGroups) -> 
         + &set("teams", "ipv4_addr", "", &of("teams"))
         + &set("confined", "ipv4_addr", "", &of("confined"))
         + &set("for_confined", "ipv4_addr . inet_service", "", &of("for_confined"))
+        + &set("public_only", "ipv4_addr", "", &of("public_only"))
         + &set("server_ports", "ipv4_addr . inet_service", "", &of("server_ports"))
         + &set("for_default_team", "ipv4_addr . inet_service", "", &of("for_default_team"))
 }
@@ -335,6 +336,8 @@ fn isolation_elements(lease: &Lease) -> Vec<(&'static str, String)> {
     let mut elements = group_elements(lease.ip, lease.group);
     elements.extend(lease.team.is_some().then(|| ("teams", lease.ip.to_string())));
     elements.extend(lease.confinement.is_confined.then(|| ("confined", lease.ip.to_string())));
+    let is_public_only = lease.confinement.is_public_only;
+    elements.extend(is_public_only.then(|| ("public_only", lease.ip.to_string())));
     let open_ports = lease.confinement.open_ports.iter();
     elements.extend(open_ports.map(|port| ("for_confined", format!("{} . {port}", lease.ip))));
     if let Some(server) = &lease.server {
@@ -432,6 +435,10 @@ const TO_SERVERS: &str = "ip saddr . ip daddr . tcp dport @database_clients acce
 
 /// Link-local addresses (RFC 3927), where clouds give a machine its secrets without authentication.
 const LINK_LOCAL: &str = "169.254.0.0/16";
+
+/// Private networks (RFC 1918, 6598 and 2544), and the addresses outside [`LINK_LOCAL`] at which clouds serve a machine's
+/// metadata: Azure's own, and Oracle's among the IETF's assignments (RFC 6890).
+const NOT_PUBLIC: &str = "10.0.0.0/8, 100.64.0.0/10, 168.63.129.16, 172.16.0.0/12, 192.0.0.0/24, 192.168.0.0/16, 198.18.0.0/15";
 
 /// How many DNS queries one job may send to its host.
 const LOOKUP_RATE: &str = "2000/second burst 4000 packets";
@@ -548,6 +555,7 @@ fn bridge_chains(config: &Config, subnet: Subnet, peers: &PeerRules) -> String {
     oifname \"{bridge}\" drop
     ip daddr {LINK_LOCAL} drop
     {closed}
+    ip saddr @public_only ip daddr {{ {NOT_PUBLIC} }} drop
     accept
   }}
 
@@ -709,5 +717,51 @@ impl PeerRules {
   }}
 "
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use kit_clock::Mono;
+
+    use super::*;
+    use crate::addresses::Addresses;
+    use crate::job::JobRequest;
+
+    #[test]
+    fn a_public_only_job_reaches_its_databases_and_the_router_but_no_private_network() {
+        let config = Config::new("/data", Ipv4Addr::new(192, 168, 0, 1));
+        let subnet: Subnet = "10.57.1.1/24".parse().unwrap();
+        let mut addresses = Addresses::default();
+        let mut lease = |job: &str, is_public_only| {
+            let mut request = JobRequest::new(job.parse().unwrap(), Partition::User);
+            request.confinement.is_public_only = is_public_only;
+            let now = Mono::from_origin(Duration::ZERO);
+            addresses.lease(&request, subnet, Duration::ZERO, now).unwrap()
+        };
+        let fork = lease("host1-1", true);
+        let other = lease("host1-2", false);
+
+        let element = format!("element inet {} public_only {{ {} }}", config.table, fork.ip);
+        assert!(attach(&config, &fork).contains(&format!("add {element}")));
+        assert!(detach(&config, &fork).contains(&format!("delete {element}")));
+        assert!(!attach(&config, &other).contains("public_only"));
+        let sets = group_sets(addresses.leases(), &RemoteGroups::new());
+        assert!(sets.contains(&set("public_only", "ipv4_addr", "", &fork.ip.to_string())));
+
+        // The cluster's own addresses are private too, so what it accepts comes first.
+        let out = "to other hosts accept".to_owned();
+        let peers = PeerRules { out: out.clone(), ..PeerRules::of(&config, subnet, None) };
+        let chains = bridge_chains(&config, subnet, &peers);
+        let chain = chains.split("chain ").find(|chain| chain.starts_with("user_to_net")).unwrap();
+        let closed = format!("ip saddr @public_only ip daddr {{ {NOT_PUBLIC} }} drop");
+        let (before, after) = chain.split_once(&closed).unwrap();
+        for rule in [TO_SERVERS, "@database_ports accept", "@router_ports accept", &out] {
+            assert!(before.contains(rule), "{rule}");
+        }
+        assert!(before.lines().all(|rule| rule.trim() != "accept"));
+        assert_eq!(Vec::from_iter(after.split_whitespace()), ["accept", "}"]);
     }
 }

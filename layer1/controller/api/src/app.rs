@@ -41,7 +41,7 @@ pub const META_GC_MAX_INACTIVE: &str = "gc.max_inactive_slug_releases";
 /// Metadata of a pull request's preview: the ID of the app that it belongs to.
 pub const META_PREVIEW_OF: &str = "flynn-preview-of";
 /// Metadata of a preview: `"true"` if its code comes from a fork.
-pub const META_PREVIEW_FORK: &str = "flynn-preview-fork";
+pub const META_PREVIEW_FORK: &str = host_api::META_PREVIEW_FORK;
 /// The team that every cluster has. It owns the apps that were created without a team.
 pub const DEFAULT_TEAM: &str = "default";
 

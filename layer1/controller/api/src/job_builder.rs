@@ -41,6 +41,9 @@ pub fn is_platform_job_meta(key: &str) -> bool {
     [META_PREFIX, "flynn-host.", "gitreceive."].iter().any(|prefix| key.starts_with(prefix))
 }
 
+/// Metadata of a build job that only fetches a commit, and runs none of its code.
+pub const META_FETCH: &str = "gitreceive.fetch";
+
 /// The platform's keys that describe a build.
 fn is_build_meta(key: &str) -> bool {
     key == META_TYPE || key == "flynn-host.memory" || key.starts_with("gitreceive.")
@@ -214,6 +217,10 @@ impl<'a> JobBuilder<'a> {
         metadata.extend(limit.map(|limit| (host_api::META_TIME_LIMIT.to_owned(), limit)));
         metadata.extend(self.metadata());
         metadata.extend(self.copy_consent());
+        // The forge may be in a private network, which the code of a fork must not reach.
+        if self.app.is_fork_preview() && !metadata.contains_key(META_FETCH) {
+            metadata.insert(crate::META_PREVIEW_FORK.to_owned(), "true".to_owned());
+        }
         metadata.extend(self.names_metadata(false).into_iter().filter(|_| !is_build));
         Ok(Job {
             mountspecs: self.mountspecs()?,

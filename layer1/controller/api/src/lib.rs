@@ -225,8 +225,8 @@ pub use job::{
     Job, JobState, JobUuid, NewJob, Partition, SCHEDULER_TURN, SchedulerTurn, WaitReason,
 };
 pub use job_builder::{
-    BuildJobError, JobBuilder, META_APP, META_APP_NAME, META_FORMATION, META_NAME, META_PREFIX,
-    META_RELEASE, META_TYPE, is_platform_job_meta, reserved, with_defaults,
+    BuildJobError, JobBuilder, META_APP, META_APP_NAME, META_FETCH, META_FORMATION, META_NAME,
+    META_PREFIX, META_RELEASE, META_TYPE, is_platform_job_meta, reserved, with_defaults,
 };
 pub use kept_copy::{KeptCopy, KeptReason, PurgeRequest};
 pub use limit_text::{Limit, LimitError, parse_limit};

@@ -89,8 +89,9 @@ async fn start(
     env.insert(slug::FETCH_VARIABLE.to_owned(), "true".to_owned());
     env.insert("SLUG_IMAGE_ID".to_owned(), job.to_string());
     let image = Stack::Heroku18.builder(settings).map_err(BuildError::Image)?;
-    let new_job =
+    let mut new_job =
         NewJob { artifacts: vec![image], env, ..build::job(settings, release.as_ref(), job)? };
+    new_job.meta.insert(controller_api::META_FETCH.to_owned(), "true".to_owned());
     let connection = access.platform.run_job_attached(fetch.app, &new_job).await;
     converse(connection.map_err(BuildError::Start)?, &fetch)
         .await

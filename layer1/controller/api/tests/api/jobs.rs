@@ -142,6 +142,28 @@ fn platform_metadata_and_the_team_come_from_the_app_record_only() {
 }
 
 #[test]
+fn only_the_job_that_fetches_a_forks_commit_reaches_private_networks() {
+    let release = release();
+    let images = images();
+    let build = Some(controller_api::Partition::Background);
+    for (meta, is_fork) in [("{}", false), (r#"{"flynn-preview-fork":"true"}"#, true)] {
+        let app = app(meta);
+        let builder = JobBuilder::new(&app, &release, &images).unwrap();
+        let is_closed = |partition, key: &str| {
+            let meta = [(key.to_owned(), "true".to_owned())].into();
+            let request = NewJob { meta, partition, ..NewJob::default() };
+            builder.one_off_job(J.parse().unwrap(), &request, false).unwrap().is_public_only()
+        };
+        let formation = builder.formation_job(J.parse().unwrap(), "plain", Vec::new()).unwrap();
+
+        assert_eq!(formation.is_public_only(), is_fork);
+        assert_eq!(is_closed(build, "other"), is_fork);
+        assert_eq!(is_closed(None, controller_api::META_FETCH), is_fork);
+        assert!(!is_closed(build, controller_api::META_FETCH));
+    }
+}
+
+#[test]
 fn a_jobs_group_comes_only_from_its_app() {
     let forged = r#"{"flynn-controller.group":"0f0e0d0c-1111-4222-8333-000000000000",
         "flynn-controller.short_names":"db","flynn-controller.host_alias.x":"A"}"#;
