@@ -26,7 +26,7 @@ impl BuiltIn {
 }
 
 const GENERATED_LOGIN: &str = "Log in with admin_user and admin_password.";
-const FIRST_VISITOR: &str = "The first visitor becomes the administrator: open the site now.";
+const ROUTE_LOGIN: &str = "Open the site as admin with route_password, and create its administrator. Then remove the route's password.";
 
 macro_rules! built_in {
     ($($name:literal $title:literal [$($managed:literal)*] $description:literal $website:literal $login:expr;)*) => {
@@ -48,7 +48,7 @@ built_in! {
     "freshrss" "FreshRSS" [] "Feed reader" "https://freshrss.org"
         GENERATED_LOGIN;
     "ghost" "Ghost" [] "Blog and newsletter" "https://ghost.org"
-        "The first visitor of /ghost becomes the administrator: open it now.";
+        "Open /ghost as admin with route_password, and create its administrator. Then remove the route's password.";
     "gitea" "Gitea" ["db"] "Git hosting over HTTPS" "https://about.gitea.com"
         GENERATED_LOGIN;
     "linkding" "linkding" [] "Bookmark manager" "https://linkding.link"
@@ -56,7 +56,7 @@ built_in! {
     "miniflux" "Miniflux" ["db"] "Minimal feed reader" "https://miniflux.app"
         GENERATED_LOGIN;
     "n8n" "n8n" ["db"] "Workflow automation" "https://n8n.io"
-        FIRST_VISITOR;
+        ROUTE_LOGIN;
     "nextcloud" "Nextcloud" ["db"] "Files, calendars and contacts" "https://nextcloud.com"
         GENERATED_LOGIN;
     "paperless-ngx" "Paperless-ngx" ["db"] "Document archive with text recognition" "https://docs.paperless-ngx.com"
@@ -64,7 +64,7 @@ built_in! {
     "umami" "Umami" ["db"] "Web analytics" "https://umami.is"
         "Log in as admin with admin_password.";
     "uptime-kuma" "Uptime Kuma" [] "Uptime monitoring and status pages" "https://uptime.kuma.pet"
-        FIRST_VISITOR;
+        ROUTE_LOGIN;
     "vaultwarden" "Vaultwarden" [] "Password manager for Bitwarden clients" "https://github.com/dani-garcia/vaultwarden"
         "Open /admin with admin_token, invite your email address, then register with it.";
 }

@@ -21,6 +21,11 @@ pub const COMPOSE_FILE: &str = "docker-compose.yml";
 /// The override that replaces the template's first domain, whatever its variable is called.
 pub const DOMAIN_OVERRIDE: &str = "domain";
 
+/// The variable with the password of a template's new routes, for an app whose first visitor becomes its administrator.
+pub const ROUTE_PASSWORD: &str = "route_password";
+/// The user that has that password.
+pub const ROUTE_USER: &str = "admin";
+
 /// The limit for a template's text, and for all that it expands to.
 pub const MAX_BYTES: usize = 2 << 20;
 

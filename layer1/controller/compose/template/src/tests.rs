@@ -202,3 +202,13 @@ fn gitea_has_closed_registration_and_a_generated_administrator() {
     assert_eq!(env["DISABLE_REGISTRATION"], "true");
     assert_eq!(env["ADMIN_PASSWORD"].len(), 24);
 }
+
+#[test]
+fn every_built_in_template_has_a_generated_login_or_route_password() {
+    for BuiltIn { name, template, login, .. } in BUILT_IN {
+        let variables = expanded(template).variables;
+        let mut secrets = ["admin_password", "admin_token", crate::ROUTE_PASSWORD].into_iter();
+        let secret = secrets.find(|secret| variables.contains_key(*secret)).expect(name);
+        assert!(variables[secret].len() >= 24 && login.contains(secret), "{name}");
+    }
+}

@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use compose_plan::{Route as Wanted, Service};
-use controller_api::{App, Route, RouteKind, RouteSummary, port_service};
+use compose_template::{ROUTE_PASSWORD, ROUTE_USER};
+use controller_api::{App, BasicUser, HttpSettings, Route, RouteKind, RouteSummary, port_service};
 use kit_pg::GenericClient;
 
 use super::project::{Member, Members};
@@ -35,6 +36,8 @@ pub(crate) struct RouteChange {
     pub(crate) action: Action,
     /// For `Move`, the route of the service that loses the domain. For `Take`, it has that route's ID.
     route: Route,
+    /// Whether it is added with the template's password.
+    has_password: bool,
 }
 
 /// The ports that a service's routes point to, and the first one with a domain.
@@ -61,10 +64,19 @@ pub(crate) async fn changes(
         return Ok(changes);
     }
     for (name, member) in members.iter().filter(|(name, _)| target.touches(name)) {
-        let mut add = |action, route| {
-            changes.push(RouteChange { service: name.clone(), action, route });
-        };
         let mut stored = store::routes::of_app(db, &member.id).await?;
+        // Later routes inherit the restrictions of the first, so a password that the user has removed does not return.
+        let is_first = stored.iter().all(|route| route.kind != RouteKind::Http);
+        let password = target.route_password.as_deref().filter(|_| is_first);
+        let mut add = |action, mut route: Route| {
+            let password = password.filter(|_| route.kind == RouteKind::Http);
+            if let Some(password) = password {
+                let users = vec![BasicUser::new(ROUTE_USER, password, rand::random())];
+                route.settings = Some(HttpSettings { users, ..HttpSettings::default() });
+            }
+            let has_password = password.is_some();
+            changes.push(RouteChange { service: name.clone(), action, route, has_password });
+        };
         let service = target.desired.services.get(name);
         // A set has those with a public port last, but they must find their routes first.
         for wanted in service.into_iter().flat_map(|it| it.routes.iter().rev()) {
@@ -185,6 +197,17 @@ impl RouteChange {
             (kind @ (RouteKind::Tcp | RouteKind::Udp), 0) => format!("{kind} on a free port"),
             _ => RouteSummary::from(&self.route).to_string(),
         }
+    }
+
+    /// Says where to find the password of an added route, and how to remove it.
+    pub(crate) fn password_notice(&self, members: &Members) -> Option<String> {
+        let is_protected = self.has_password && self.action == Action::Add;
+        let app = &members.get(&self.service).filter(|_| is_protected)?.app.name;
+        Some(format!(
+            "It requires the user {ROUTE_USER} and the template's {ROUTE_PASSWORD}. Once the app has an administrator, \
+             open it with `flynn -a {app} route update {} --remove-user {ROUTE_USER}`",
+            self.label()
+        ))
     }
 
     /// Applies the change with the caller's rights. An added route gets its chosen port.

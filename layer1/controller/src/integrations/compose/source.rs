@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use compose_file::{Diagnostic, File, Snapshot};
 use compose_plan::{Database, Desired, Domain, Facts, Finding};
-use compose_template::TEMPLATE_FILE;
+use compose_template::{ROUTE_PASSWORD, TEMPLATE_FILE};
 use controller_api::{
     ComposeDomain, ComposeMessage, ComposeOffer, ComposePlan, ComposeServiceKind, ComposeSource,
 };
@@ -200,8 +200,14 @@ fn evaluate(
              name, choose a name with -p";
         plan.notes.push(message("", text));
     }
-    let (desired, inactive) = (planned.desired, project.disabled_services);
-    let target = Target { desired, artifacts: BTreeMap::new(), inactive, partial: None };
+    let route_password = settings.template_variables.get(ROUTE_PASSWORD);
+    let target = Target {
+        desired: planned.desired,
+        artifacts: BTreeMap::new(),
+        inactive: project.disabled_services,
+        route_password: route_password.filter(|text| source.template && !text.is_empty()).cloned(),
+        partial: None,
+    };
     if let Some(text) = too_large(&target, settings) {
         plan.refusals.push(message("", text));
         return None;

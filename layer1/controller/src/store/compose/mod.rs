@@ -48,6 +48,9 @@ pub(crate) struct Target {
     pub(crate) artifacts: BTreeMap<String, ArtifactId>,
     /// The services of inactive profiles. They are still in the files, so they cannot be deleted.
     pub(crate) inactive: BTreeSet<String>,
+    /// The password that a template gives the first HTTP routes of each service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) route_password: Option<String>,
     /// No revision has this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partial: Option<Partial>,

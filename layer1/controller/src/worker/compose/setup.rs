@@ -128,7 +128,7 @@ impl Run<'_> {
         for mut route in changes {
             let savepoint = change.savepoint().await?;
             match route.apply(controller, change, &caller, members).await {
-                Ok(()) => self.note_route(&route),
+                Ok(()) => self.note_route(&route, members),
                 // It may replace another route. If not, the stage `routes` reports the error.
                 Err(_) => change.roll_back_to(savepoint).await?,
             }
@@ -149,7 +149,7 @@ impl Run<'_> {
             let context = format!("cannot change the route {}", route.label());
             let applied = route.apply(self.controller(), change, &caller, members).await;
             applied.map_err(|error| error.within(&context))?;
-            self.note_route(&route);
+            self.note_route(&route, members);
         }
         Ok(self.advance())
     }
@@ -164,13 +164,16 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn note_route(&mut self, route: &RouteChange) {
+    fn note_route(&mut self, route: &RouteChange, members: &Members) {
         let verb = match route.action {
             Action::Add | Action::Take => "Added",
             Action::Update => "Updated",
             Action::Remove | Action::Move => "Removed",
         };
         self.note_step(&route.service, format!("{verb} the route {}", route.label()));
+        if let Some(notice) = route.password_notice(members) {
+            self.note_step(&route.service, notice);
+        }
         self.operation.progress.changed.insert(route.service.clone());
     }
 }

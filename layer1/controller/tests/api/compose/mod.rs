@@ -8,6 +8,7 @@ mod drift;
 mod failures;
 mod imports;
 mod interruptions;
+mod privacy;
 mod rights;
 mod sources;
 mod startup;
