@@ -1,9 +1,10 @@
 //! Plans a change to a project, has it confirmed, and follows its operation.
 
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use compose_client::{Project, render_plan, render_refusals, render_urls};
 use controller_api::{
     ClientError, ComposeAction, ComposeChangeKind, ComposeGoal, ComposeOperation, ComposePlan,
-    ComposeRequest, ComposeSelection, ComposeStep,
+    ComposeRequest, ComposeSelection, ComposeStep, Risk,
 };
 
 use super::{failed, found};
@@ -23,7 +24,7 @@ pub(crate) struct RunArgs {
     pub(crate) detach: bool,
 }
 
-/// What an operation does only if it is told to. `--yes` implies neither.
+/// What an operation does only if it is told to. `--yes` implies none of it.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct ConsentArgs {
     /// Replace values that were set by hand, and files that a job has changed
@@ -32,6 +33,14 @@ pub(crate) struct ConsentArgs {
     /// Let services lose or replace a volume or database, and delete files from writable directories
     #[arg(long)]
     allow_detach: bool,
+    /// Accept this risk for the services that need it
+    #[arg(long, value_name = "risk", value_parser = risk_parser())]
+    accept: Vec<Risk>,
+}
+
+fn risk_parser() -> impl TypedValueParser<Value = Risk> {
+    let names = ComposeRequest::RISKS.map(Risk::as_str);
+    PossibleValuesParser::new(names).try_map(|name| name.parse::<Risk>())
 }
 
 impl RunArgs {
@@ -79,6 +88,7 @@ impl Change {
     pub(crate) fn with_consent(mut self, consent: &ConsentArgs) -> Self {
         self.request.overwrite = consent.overwrite;
         self.request.allow_detach = consent.allow_detach;
+        self.request.accept.extend(&consent.accept);
         self
     }
 
@@ -134,8 +144,7 @@ impl Change {
         let controller = context.controller()?;
         let mut plan = self.plan(&controller).await?;
         let is_asked = !run.yes && context.environment.reads_from_terminal;
-        if is_asked && !plan.detached.is_empty() && !self.request.allow_detach {
-            self.request.allow_detach = true;
+        if is_asked && self.request.accept_risks(&plan) {
             plan = self.plan(&controller).await?;
         }
         check(&plan)?;
@@ -147,6 +156,8 @@ impl Change {
             run.confirm("Delete these services with their data?", context)?;
         } else if !plan.detached.is_empty() {
             run.confirm("Apply these changes, and detach this data?", context)?;
+        } else if !plan.consents.is_empty() {
+            run.confirm("Apply these changes, and accept this risk?", context)?;
         } else if plan.has_changes() {
             run.confirm("Apply these changes?", context)?;
         }

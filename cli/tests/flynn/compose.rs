@@ -119,6 +119,19 @@ async fn a_project_is_deployed_updated_rolled_back_and_deleted() {
 }
 
 #[tokio::test]
+async fn the_first_up_of_an_internal_service_carries_its_consent() {
+    let setup = Setup::start().await;
+    let text = "name: shop\nservices: {web: {image: shop}}\nnetworks: {default: {internal: true}}";
+    setup.write("compose.yaml", text);
+
+    setup.fails("compose up -y", "pass --accept internet-access").await;
+    setup.succeeds("compose up -y --accept internet-access").await;
+    assert!(setup.succeeds("-a shop-web consent").await.out.contains("internet-access"));
+    let audit = setup.succeeds("audit --all --json").await;
+    assert!(audit.out.contains("internet-access shop-web"), "{audit:?}");
+}
+
+#[tokio::test]
 async fn an_orphan_is_deleted_only_on_request() {
     let setup = Setup::with_shop().await;
     setup.succeeds("compose up -y").await;

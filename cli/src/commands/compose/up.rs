@@ -21,7 +21,7 @@ pub(super) struct UpArgs {
     run: RunArgs,
     /// Repository that the cluster fetches and deploys, optionally with a branch, tag or commit
     /// after #. With -, stdin has the URL
-    #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate", "overwrite", "allow_detach", "scale", "allow_ports"])]
+    #[arg(long, value_name = "url", conflicts_with_all = ["pull", "remove_orphans", "services", "force_recreate", "overwrite", "allow_detach", "accept", "scale", "allow_ports"])]
     git: Option<String>,
     #[command(flatten)]
     selection: SelectionArgs,

@@ -10,7 +10,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::names::text_enum;
-use crate::{AppProblem, AppState, OperationStatus, ProcessSummary, Role, Timestamp};
+use crate::{
+    AppProblem, AppState, ConsentRequired, OperationStatus, ProcessSummary, Risk, Role, Timestamp,
+};
 
 /// The largest body of a request with a [`ComposeSource`], in bytes.
 pub const MAX_COMPOSE_REQUEST: usize = 4 << 20;
@@ -154,6 +156,10 @@ pub struct ComposeRequest {
     /// Whether services may lose the volumes, databases and files in the plan's `detached`. Set it only on a person's word.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub allow_detach: bool,
+    /// Gives the plan's `consents` to these risks: `internet-access`, which is stored with each service's app, and
+    /// `detach-data`, which is the same as `allow_detach`. Set it only on a person's word.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub accept: BTreeSet<Risk>,
     /// Limits `up` or `down` to some services. Such an operation records no revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub selection: Option<ComposeSelection>,
@@ -201,6 +207,9 @@ text_enum! {
 }
 
 impl ComposeRequest {
+    /// The risks that `accept` may have.
+    pub const RISKS: [Risk; 2] = [Risk::InternetAccess, Risk::DetachData];
+
     pub fn new(action: ComposeAction) -> Self {
         Self {
             action,
@@ -211,6 +220,7 @@ impl ComposeRequest {
             selection: None,
             overwrite: false,
             allow_detach: false,
+            accept: BTreeSet::new(),
             force_recreate: false,
             scale: BTreeMap::new(),
             until_started: false,
@@ -220,6 +230,18 @@ impl ComposeRequest {
 
     pub fn up(source: ComposeSource) -> Self {
         Self { source: Some(source), ..Self::new(ComposeAction::Up) }
+    }
+
+    pub fn accepts(&self, risk: Risk) -> bool {
+        self.accept.contains(&risk) || risk == Risk::DetachData && self.allow_detach
+    }
+
+    /// Accepts the risks of a plan that a person will confirm. Returns whether the request has changed.
+    pub fn accept_risks(&mut self, plan: &ComposePlan) -> bool {
+        let risks = plan.consents.iter().map(|consent| consent.risk);
+        let missing = Vec::from_iter(risks.filter(|risk| !self.accepts(*risk)));
+        self.accept.extend(&missing);
+        !missing.is_empty()
     }
 }
 
@@ -237,9 +259,13 @@ pub struct ComposePlan {
     pub notes: Vec<ComposeMessage>,
     /// All reasons why the operation cannot start.
     pub refusals: Vec<ComposeMessage>,
-    /// The data that services would no longer reach, or that would be deleted. Without `allow_detach`, each one is also a refusal.
+    /// The data that services would no longer reach, or that would be deleted. It needs the consent `detach-data`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub detached: Vec<ComposeMessage>,
+    /// The consents that the operation needs, and that the services' apps lack. Unless the request accepts its risk, each
+    /// one is also a refusal.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub consents: Vec<ConsentRequired>,
     /// Services that could be managed databases.
     pub offers: Vec<ComposeOffer>,
     /// The services that the request's `delete` may name.
@@ -255,6 +281,12 @@ pub struct ComposePlan {
 impl ComposePlan {
     pub fn has_changes(&self) -> bool {
         self.services.iter().any(|service| service.kind != ComposeChangeKind::Unchanged)
+    }
+
+    /// The apps of services on internal networks that lack the consent `internet-access`.
+    pub fn internal_apps(&self) -> Vec<&str> {
+        let consents = self.consents.iter().filter(|consent| consent.risk == Risk::InternetAccess);
+        consents.map(|consent| consent.app.as_str()).collect()
     }
 }
 

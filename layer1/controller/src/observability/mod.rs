@@ -6,3 +6,4 @@ pub(crate) mod doctor;
 pub(crate) mod drains;
 pub(crate) mod log_search;
 pub(crate) mod metrics;
+pub(crate) mod unsafe_apps;

@@ -73,6 +73,18 @@ async fn a_template_is_deployed_and_only_deployers_see_its_credentials() {
 }
 
 #[tokio::test]
+async fn the_plan_of_an_internal_service_names_its_consent() {
+    let site = Site::start().await;
+    let admin = site.login("ada", "admin", On::Team("default")).await;
+    let file = format!("{SHOP}networks: {{default: {{internal: true}}}}");
+    let fields = [("_page", "/new/compose"), ("name", "shop"), ("compose", &file), ("env", "")];
+
+    let plan = admin.post("/new/compose", &fields).await.body;
+    assert!(plan.contains("can reach the internet") && plan.contains("<li>shop-web"), "{plan}");
+    assert!(plan.contains("name=\"digest\""), "{plan}");
+}
+
+#[tokio::test]
 async fn a_compose_file_is_reviewed_deployed_rolled_back_and_deleted() {
     let site = Site::start().await;
     let (cluster, _builder) = (&site.cluster, FakeBuilder::start(&site.cluster).await);

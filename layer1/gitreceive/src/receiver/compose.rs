@@ -6,7 +6,10 @@ use std::path::PathBuf;
 
 use compose_client::{Directory, Output, Project};
 use compose_file::ProjectPath;
-use controller_api::{Client, ComposeLink, ComposePlan, ComposeRequest, ComposeSource, write_only};
+use controller_api::{
+    Client, ComposeLink, ComposePlan, ComposeRequest, ComposeSource, ConsentRequired, Risk,
+    write_only,
+};
 
 use super::{Push, ReceiveError, Target};
 use crate::source::Source;
@@ -39,9 +42,13 @@ pub(super) async fn deploy(
     let output = &mut Indented(terminal);
     let project = read(target, link, revision, source).await?;
     // It names no service to delete, so no data is deleted.
-    let request = ComposeRequest::up(project.source.clone());
-    let plan = plan(controller, &name, &request, output).await?;
-    check(&plan, target, output).await?;
+    let mut request = ComposeRequest::up(project.source.clone());
+    let mut plan = plan_when_idle(controller, &name, &request, output).await?;
+    if !plan.internal_apps().is_empty() && accepts_internet_access(controller, target).await? {
+        request.accept.insert(Risk::InternetAccess);
+        plan = plan_when_idle(controller, &name, &request, output).await?;
+    }
+    check(&plan, &request, target, output).await?;
     for line in compose_client::render_plan(&plan) {
         output.line(&line).await;
     }
@@ -125,7 +132,7 @@ fn relative(base: &ProjectPath, path: &str) -> String {
 }
 
 /// Plans when no other operation of the project is running.
-async fn plan(
+async fn plan_when_idle(
     controller: &Client,
     name: &str,
     request: &ComposeRequest,
@@ -144,8 +151,18 @@ async fn plan(
     Ok(plan)
 }
 
+/// A new service has no app that could have this consent, so the project app's covers all services.
+async fn accepts_internet_access(
+    controller: &Client,
+    target: &Target,
+) -> Result<bool, ReceiveError> {
+    let consents = controller.consents(target.id.as_str()).await.map_err(ReceiveError::App)?;
+    Ok(consents.iter().any(|consent| consent.risk == Risk::InternetAccess))
+}
+
 async fn check(
     plan: &ComposePlan,
+    request: &ComposeRequest,
     target: &Target,
     output: &mut Indented<'_>,
 ) -> Result<(), ReceiveError> {
@@ -153,6 +170,9 @@ async fn check(
     if let Some(text) = compose_client::render_refusals(plan) {
         for line in text.lines() {
             output.line(line).await;
+        }
+        if let Some(consent) = plan.consents.iter().find(|consent| !request.accepts(consent.risk)) {
+            return Err(consent_refusal(consent, target));
         }
         let (first, more) = (&plan.refusals[0], plan.refusals.len() - 1);
         let more = if more > 0 { format!(" (and {more} more)") } else { String::new() };
@@ -164,6 +184,19 @@ async fn check(
         return Err(ReceiveError::Project(text));
     }
     Ok(())
+}
+
+fn consent_refusal(consent: &ConsentRequired, target: &Target) -> ReceiveError {
+    let service_app = &consent.app;
+    let (app, problem, fix) = if consent.risk == Risk::InternetAccess {
+        let problem = "has only internal networks, but could reach the internet";
+        (&target.app.name, problem, "Give it a network that is not internal")
+    } else {
+        (service_app, "would lose data", "Keep its volumes, databases and files in the project")
+    };
+    let required = ConsentRequired { app: app.clone(), ..consent.clone() };
+    let problem = format!("nothing was deployed: {service_app} {problem}");
+    ReceiveError::ProjectConsent(Box::new(required.failure(&problem, fix)))
 }
 
 #[cfg(test)]

@@ -15,6 +15,9 @@ impl ReceiveError {
         if let Self::BuildJob(failure) | Self::CommandExit(failure) = self {
             return Some(failure.clone());
         }
+        if let Self::ProjectConsent(failure) = self {
+            return Some(failure.clone());
+        }
         if let Self::JobStart { failure, .. } = self {
             return failure.clone();
         }

@@ -132,6 +132,8 @@ pub(crate) enum ReceiveError {
     Compose(#[from] compose_client::Error),
     #[error("{0}")]
     Project(String),
+    #[error("{}. {}", .0.summary, .0.hint)]
+    ProjectConsent(Box<Failure>),
     #[error("stopped. A compose operation that has started continues: see `flynn compose ps`")]
     ProjectStopped,
     #[error("Build failed")]

@@ -20,6 +20,10 @@ use crate::world::World;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Projects {
     refusals: Vec<Value>,
+    /// Whether the service `web` has only internal networks.
+    is_internal: bool,
+    /// The consents of the project app.
+    consents: Vec<Value>,
     error: Option<&'static str>,
     is_running: bool,
     started: Vec<ComposeRequest>,
@@ -28,10 +32,16 @@ pub(crate) struct Projects {
 
 pub(crate) fn routes() -> Router<Controller> {
     let plan = async |State(it): State<Controller>, Json(request): Json<ComposeRequest>| {
+        let Projects { mut refusals, is_internal, .. } = it.state().projects.clone();
+        let consent = json!({"app": "shop-web", "risk": "internet-access", "subject": ""});
+        let consents = Vec::from_iter(is_internal.then_some(consent));
+        refusals.extend((is_internal && request.accept.is_empty()).then(|| json!({"text": "no"})));
         let uploads = Vec::from_iter(request.source.unwrap().contexts.into_keys());
-        let refusals = it.state().projects.refusals.clone();
-        Json(json!({"project": "shop", "team": "red", "refusals": refusals, "uploads": uploads}))
+        Json(json!({
+            "project": "shop", "team": "red", "refusals": refusals, "consents": consents, "uploads": uploads,
+        }))
     };
+    let consents = async |State(it): State<Controller>| Json(it.state().projects.consents.clone());
     let start = async |State(it): State<Controller>, Json(request): Json<ComposeRequest>| {
         it.state().projects.started.push(request);
         operation(State(it)).await
@@ -41,6 +51,7 @@ pub(crate) fn routes() -> Router<Controller> {
         Json(json!({"digest": digest, "size": tar.len()}))
     };
     Router::new()
+        .route("/apps/{app}/consents", get(consents))
         .route("/compose/shop/plan", post(plan))
         .route("/compose/shop/operations", post(start))
         .route("/compose/shop/operations/{id}", get(operation))
@@ -105,7 +116,11 @@ async fn a_push_to_a_project_app_runs_compose_up_and_gets_its_result() {
         Projects { error: Some("web crashed"), ..Projects::default() };
     rejected("web crashed").await;
 
-    world.controller.state().projects = Projects::default();
+    world.controller.state().projects = Projects { is_internal: true, ..Projects::default() };
+    rejected("`flynn -a demo consent add internet-access`").await;
+
+    let consent = json!({"risk": "internet-access", "subject": "", "author": "ann"});
+    world.controller.state().projects.consents = vec![consent];
     let said = work.push_ok(&url, &["master"]).await;
     assert!(said.contains("web: deploying") && said.contains("Project deployed"), "{said}");
     assert!(work.git(&["ls-remote", &url]).await.contains(&commit));

@@ -24,17 +24,16 @@ impl Client {
         self.http.post_json(&path(&["compose", project, "plan"]), request).await
     }
 
-    /// Plans a request that a person will confirm. It allows the request to detach data if the plan lists any.
+    /// Plans a request that a person will confirm. The request accepts the risks that the plan lists.
     pub async fn plan_compose_for_review(
         &self,
         project: &str,
         request: &mut ComposeRequest,
     ) -> Result<ComposePlan> {
         let plan = self.plan_compose(project, request).await?;
-        if plan.detached.is_empty() || request.allow_detach {
+        if !request.accept_risks(&plan) {
             return Ok(plan);
         }
-        request.allow_detach = true;
         self.plan_compose(project, request).await
     }
 

@@ -33,6 +33,9 @@ pub fn render_plan(plan: &ComposePlan) -> Vec<String> {
         });
     }
     lines.extend(plan.detached.iter().map(|it| format!("warning: {it}")));
+    lines.extend(plan.internal_apps().into_iter().map(|app| {
+        format!("warning: {app} has only internal networks, but its jobs can reach the internet")
+    }));
     lines.iter().map(|line| printable(line)).collect()
 }
 

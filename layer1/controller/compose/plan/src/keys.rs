@@ -124,7 +124,7 @@ pub(crate) const SERVICE_KEYS: &[(&str, Class)] = &[
 const RESOURCE_KEYS: &[(&str, Class)] = &[
     ("labels", Noted("ignored: nothing reads it")),
     ("attachable enable_ipv4 enable_ipv6 ipam", Noted("ignored: jobs use the cluster's network")),
-    ("internal", Noted("not applied: its services can still connect to the internet")),
+    ("internal", Translated),
 ];
 
 /// The capabilities that every job has.

@@ -20,7 +20,7 @@ mod storage;
 mod tests;
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use compose_file::Project;
 
@@ -48,6 +48,8 @@ pub struct Plan {
     pub notes: Vec<Finding>,
     /// One for each service with a stock database image.
     pub offers: Vec<Offer>,
+    /// The services whose networks are all `internal`. Unlike in Docker, their jobs reach the internet.
+    pub internal: BTreeSet<String>,
 }
 
 /// What every step of planning reads.
@@ -136,6 +138,9 @@ fn translate(context: &Context<'_>, plan: &mut Plan) {
         keys::check_service(context, service, &desired.services[name]);
     }
     plan.offers = managed::assign(context, desired);
+    let is_internal =
+        |name: &&String| routes::is_internal(context, &context.project.services[*name]);
+    plan.internal = desired.services.keys().filter(is_internal).cloned().collect();
     for name in context.options.scale.keys().filter(|it| !desired.services.contains_key(*it)) {
         let place = context.findings.option(name, "--scale");
         place.refuse("the project runs no such service", "name a service of an active profile");

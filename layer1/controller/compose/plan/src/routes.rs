@@ -85,6 +85,7 @@ fn advise(context: &Context<'_>, desired: &Desired) {
         let stated = &context.extensions[name.as_str()].ports;
         if !project_has_url
             && !planned.once
+            && !is_internal(context, service)
             && !managed::is_database_image(service)
             && let Some(port) = ports.find(|it| speaks_http(it) && !stated.contains_key(&it.target))
         {
@@ -272,6 +273,15 @@ fn publish(
     }
 }
 
+/// Whether all of a service's networks are `internal`. Docker then publishes none of its ports.
+pub(crate) fn is_internal(context: &Context<'_>, service: &compose_file::Service) -> bool {
+    let is_internal = |name: &String| {
+        let mut keys = context.project.networks.get(name).into_iter().flat_map(|it| &it.other);
+        keys.any(|key| key.path == "internal" && key.value.as_bool() == Some(true))
+    };
+    !service.networks.is_empty() && service.networks.keys().all(is_internal)
+}
+
 fn why_private(
     context: &Context<'_>,
     service: &compose_file::Service,
@@ -279,7 +289,9 @@ fn why_private(
 ) -> Option<&'static str> {
     let has_domains = !context.options.domains.is_empty()
         || context.extensions.values().any(|extension| !extension.domains.is_empty());
-    if port.host_ip.is_some_and(|address| !address.is_unspecified()) {
+    if is_internal(context, service) {
+        Some("the service has only internal networks")
+    } else if port.host_ip.is_some_and(|address| !address.is_unspecified()) {
         Some("the port is bound to one address")
     } else if managed::is_database_image(service) || DATABASE_PORTS.contains(&port.target) {
         Some("the port belongs to a database")

@@ -185,6 +185,8 @@ pub(crate) async fn start(
         origin,
         overwrite: false,
         allow_detach: true,
+        may_detach: BTreeSet::new(),
+        accepts_internet_access: false,
         recopied: Default::default(),
         options: Default::default(),
     };

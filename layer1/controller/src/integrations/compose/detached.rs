@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use compose_plan::Desired;
-use controller_api::{ComposeAction, ComposePlan, Release, VolumeReq};
+use controller_api::{ComposeAction, ComposePlan, Release, Risk, VolumeReq};
 use kit_pg::GenericClient;
 
+use super::consents;
 use super::databases::Use;
 use super::project::Members;
 use super::release::{NewRelease, PROCESS_TYPE};
@@ -15,15 +16,23 @@ use crate::error::Result;
 use crate::store;
 use crate::store::compose::operations::Order;
 
-/// Adds a loss to the plan, and refuses it unless the order allows it.
-pub(super) fn report(order: &Order, plan: &mut ComposePlan, service: &str, text: &str) {
+/// Adds a loss to the plan, and refuses it without consent.
+pub(super) fn report(
+    order: &Order,
+    plan: &mut ComposePlan,
+    (service, app): (&str, &str),
+    text: &str,
+) {
     if order.target.is_images_only() {
         return;
     }
     plan.detached.push(message(service, text));
+    if order.may_detach.contains(service) {
+        return;
+    }
+    let consent = consents::require(plan, app, Risk::DetachData);
     if !order.allow_detach {
-        let text =
-            format!("{text}. To accept that, confirm it in a terminal or pass --allow-detach");
+        let text = format!("{text}. Confirm that in a terminal, or pass --allow-detach. {consent}");
         plan.refusals.push(message(service, text));
     }
 }
@@ -61,7 +70,8 @@ pub(super) async fn protect_files(
             plan.notes.push(message(&name, text));
         } else {
             let text = format!("these files are deleted, unless a job has changed them: {paths}");
-            report(order, plan, &name, &text);
+            let app = members.get(&name).map_or(&service.app, |member| &member.app.name).clone();
+            report(order, plan, (&name, &app), &text);
         }
     }
     Ok(())

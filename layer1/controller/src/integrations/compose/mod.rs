@@ -6,6 +6,7 @@
 
 pub(crate) mod bases;
 pub(crate) mod catalog;
+pub(crate) mod consents;
 pub(crate) mod copies;
 pub(crate) mod databases;
 pub(crate) mod definition;
@@ -109,6 +110,12 @@ pub(crate) async fn start(
         return Err(Error::invalid(text));
     }
     hold::refuse(change.tx(), &format!("change the project {}", plan.project)).await?;
+    if let Some(project) = &project
+        && !consents::take(&change, &project.members, &order, &plan).await?
+    {
+        return Err(outdated());
+    }
+    consents::audit(&plan);
     let group = match project {
         Some(project) => project.group,
         None => {

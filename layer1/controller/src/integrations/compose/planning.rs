@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use controller_api::{
     ComposeAction, ComposeGoal, ComposeMessage, ComposePlan, ComposeRequest, ComposeRevision,
-    ComposeSelection, ComposeSource, NewGroup, REGISTRY_AUTH, Role,
+    ComposeSelection, ComposeSource, NewGroup, REGISTRY_AUTH, Risk, Role,
 };
 use kit_ids::GroupId;
 use kit_pg::GenericClient;
@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::project::{self, Members, Project};
 use super::startup::{self, Requested};
-use super::{MAX_ORIGIN, copies, detached, rehearsal, selection, source, start};
+use super::{MAX_ORIGIN, consents, copies, detached, rehearsal, selection, source, start};
 use crate::apps::groups;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -67,6 +67,7 @@ pub(super) async fn make_plan(
         return Ok(planner.into_planned(false));
     }
     if !is_start {
+        planner.require_internet_access().await?;
         planner.compare_files().await?;
     }
     planner.rehearse().await?;
@@ -116,6 +117,10 @@ impl<'a> Planner<'a> {
         };
         planner.members = project::members(&client, &group).await?;
         planner.revisions = store::compose::revisions(&client, &group).await?;
+        if request.action != ComposeAction::Down {
+            planner.order.may_detach =
+                store::compose::consenting(&client, &group, Risk::DetachData).await?;
+        }
         if request.action == ComposeAction::Rollback {
             planner.read_revision(&client, &group, request.revision).await?;
         } else if let Some(selection) = request.selection.as_ref().filter(|_| is_start) {
@@ -186,6 +191,11 @@ impl<'a> Planner<'a> {
         requested.apply(&client, &self.members, &mut self.order, &mut self.plan).await
     }
 
+    async fn require_internet_access(&mut self) -> Result<()> {
+        let client = self.controller.client().await?;
+        consents::require_internet_access(&client, &self.members, &self.order, &mut self.plan).await
+    }
+
     /// Compares the project's files with their copies in volumes.
     async fn compare_files(&mut self) -> Result<()> {
         let Self { controller, members, order, plan, .. } = self;
@@ -209,7 +219,8 @@ impl<'a> Planner<'a> {
         let group = project.as_ref().map(|it| &it.group);
         rehearsal::rehearse(controller, caller, group, order, plan).await?;
         // The digest covers only what the plan shows: a new template's passwords differ from one request to the next.
-        let shown = (order.action, &plan.team, &plan.services, &plan.detached, &order.origin);
+        let risks = (&plan.detached, &plan.consents);
+        let shown = (order.action, &plan.team, &plan.services, risks, &order.origin);
         let shown = serde_json::to_vec(&shown).map_err(|error| Error::internal(&error))?;
         plan.digest = hex::encode(Sha256::digest(shown));
         startup::list_awaited(order, plan);
@@ -269,7 +280,9 @@ fn new_order(request: &ComposeRequest) -> Order {
         registry_auth: None,
         origin: String::new(),
         overwrite: request.overwrite,
-        allow_detach: request.allow_detach,
+        allow_detach: request.accepts(Risk::DetachData),
+        may_detach: Default::default(),
+        accepts_internet_access: request.accepts(Risk::InternetAccess),
         recopied: Default::default(),
         options: Default::default(),
     }
@@ -323,6 +336,14 @@ fn check_fields(request: &ComposeRequest, is_start: bool) -> Result<()> {
     }
     if action == ComposeAction::Down && (request.overwrite || request.allow_detach) {
         return Err(Error::invalid("overwrite and allow_detach do not apply to down"));
+    }
+    let applies =
+        |risk: &Risk| action != ComposeAction::Down && ComposeRequest::RISKS.contains(risk);
+    if let Some(risk) = request.accept.iter().find(|risk| !applies(risk)) {
+        return Err(Error::field(
+            "accept",
+            format!("has {risk}, which does not apply to {action}"),
+        ));
     }
     Ok(())
 }

@@ -247,8 +247,10 @@ impl Rehearsal<'_, '_> {
         for (name, database) in &order.target.desired.databases {
             let member = self.members.get(name);
             let is_new = member.is_some_and(|it| it.database.is_none());
-            if let Some(text) = member.and_then(|it| databases::loss(&self.members, it)) {
-                self.detach(name, &text);
+            if let Some(member) = member
+                && let Some(text) = databases::loss(&self.members, member)
+            {
+                detached::report(order, self.plan, (name, &member.app.name), &text);
             }
             if is_new && order.action == ComposeAction::Up {
                 let version = databases::new_version(self.change.tx(), database).await;
@@ -350,7 +352,7 @@ impl Rehearsal<'_, '_> {
                 }
                 if let Some(created) = &created {
                     for text in detached::find(self.change.tx(), &new, created).await? {
-                        self.detach(name, &text);
+                        detached::report(order, self.plan, (name, &member.app.name), &text);
                     }
                 }
                 release = created.unwrap_or_default();
@@ -466,10 +468,6 @@ impl Rehearsal<'_, '_> {
             self.plan.uploads.push(upload.to_owned());
         }
         Ok(())
-    }
-
-    fn detach(&mut self, service: &str, text: &str) {
-        detached::report(self.order, self.plan, service, text);
     }
 
     async fn memory_of(&self, member: &Member) -> Result<u64> {

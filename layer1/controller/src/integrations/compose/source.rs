@@ -54,6 +54,21 @@ pub(super) async fn target(
     Ok(target)
 }
 
+/// The target that a stored source would have in a new project. It is incomplete if the files would be refused.
+pub(super) async fn stored_target(
+    project: String,
+    source: ComposeSource,
+    mut settings: Settings,
+) -> Result<Option<Target>> {
+    let facts = Facts { domain: "example.com".to_owned(), ..Facts::default() };
+    let mut plan = ComposePlan { project, ..ComposePlan::default() };
+    let work = tokio::task::spawn_blocking(move || {
+        let request = (source, compose_plan::Options::default());
+        evaluate(request, Vec::new(), &facts, &Desired::default(), &mut settings, &mut plan)
+    });
+    work.await.map_err(|error| Error::internal(&error))
+}
+
 /// What the project has deployed.
 pub(super) fn stored(members: &Members) -> Desired {
     let mut stored = Desired::default();
@@ -205,6 +220,7 @@ fn evaluate(
         desired: planned.desired,
         artifacts: BTreeMap::new(),
         inactive: project.disabled_services,
+        internal: planned.internal,
         route_password: route_password.filter(|text| source.template && !text.is_empty()).cloned(),
         partial: None,
     };

@@ -3,9 +3,9 @@
 use controller_api as api;
 
 use super::row::{Cheap, Row, Unaudited, get};
-use crate::apps::unsafe_apps;
 use crate::identity::auth::Rule::ClusterAdmin;
 use crate::observability::doctor::{self, Cache};
+use crate::observability::unsafe_apps;
 
 #[rustfmt::skip]
 pub(super) fn rows() -> Vec<Row> {

@@ -7,7 +7,7 @@ pub(crate) mod sources;
 use std::collections::{BTreeMap, BTreeSet};
 
 use compose_plan::{Desired, Service, Volume};
-use controller_api::{ArtifactSource, ComposeDomain, ComposeRevision, ComposeServiceKind};
+use controller_api::{ArtifactSource, ComposeDomain, ComposeRevision, ComposeServiceKind, Risk};
 use kit_ids::{AppId, ArtifactId, GroupId, JobId, OperationId, ReleaseId, RouteId};
 use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
@@ -48,6 +48,9 @@ pub(crate) struct Target {
     pub(crate) artifacts: BTreeMap<String, ArtifactId>,
     /// The services of inactive profiles. They are still in the files, so they cannot be deleted.
     pub(crate) inactive: BTreeSet<String>,
+    /// The services whose networks are all `internal`. Their apps need the consent `internet-access`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) internal: BTreeSet<String>,
     /// The password that a template gives the first HTTP routes of each service.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) route_password: Option<String>,
@@ -190,6 +193,25 @@ pub(crate) async fn services(
         Ok((rows::text(row, "name")?, rows::parsed(row, "app_id")?, state))
     };
     all(db, query, params! { group.as_str(), with_definitions }, read).await
+}
+
+/// The IDs and names of all projects.
+pub(crate) async fn projects(db: &impl Db) -> Result<Vec<(GroupId, String)>> {
+    let query = "SELECT id::text AS id, name FROM groups JOIN compose_projects ON group_id = id";
+    let read = |row: &Row| Ok((rows::parsed(row, "id")?, rows::text(row, "name")?));
+    uncached::all(db, query, &[], read).await
+}
+
+/// The services whose apps have a consent to the risk.
+pub(crate) async fn consenting(
+    db: &impl Db,
+    group: &GroupId,
+    risk: Risk,
+) -> Result<BTreeSet<String>> {
+    let query = "SELECT name FROM compose_services JOIN consents USING (app_id) \
+         WHERE group_id = $1::text::uuid AND risk = $2 AND subject = '' AND (expires_at IS NULL OR expires_at > now())";
+    let values = params! { group.as_str(), risk.as_str() };
+    Ok(all(db, query, values, |row| rows::text(row, "name")).await?.into_iter().collect())
 }
 
 /// The name of the service that the app is, and whether that runs once.

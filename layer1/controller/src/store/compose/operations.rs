@@ -46,6 +46,12 @@ pub(crate) struct Order {
     pub(crate) overwrite: bool,
     #[serde(default)]
     pub(crate) allow_detach: bool,
+    /// The services whose apps had the consent `detach-data` when the operation was planned.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) may_detach: BTreeSet<String>,
+    /// Whether the apps of the target's internal services get the consent `internet-access`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) accepts_internet_access: bool,
     /// The services that are deployed in order to replace or delete files in their volumes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) recopied: BTreeSet<String>,

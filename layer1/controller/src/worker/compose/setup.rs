@@ -7,7 +7,7 @@ use crate::apps::resources::operations;
 use crate::error::{Error, Result};
 use crate::integrations::compose::project::Members;
 use crate::integrations::compose::routes::{self, Action, RouteChange};
-use crate::integrations::compose::{databases, members};
+use crate::integrations::compose::{consents, databases, members};
 use crate::store;
 use crate::store::change::Change;
 use crate::store::compose::operations::Status;
@@ -29,6 +29,7 @@ impl Run<'_> {
                 return Ok(Next::Continue);
             }
         }
+        consents::store_given(change, members, self.input, &self.operation.report.author).await?;
         Ok(self.advance())
     }
 
@@ -79,9 +80,9 @@ impl Run<'_> {
                     }
                     databases::record(change, member, database).await?;
                 } else {
-                    if let Some(loss) =
-                        databases::loss(members, member).filter(|_| !self.input.allow_detach)
-                    {
+                    let may_detach =
+                        self.input.allow_detach || self.input.may_detach.contains(name);
+                    if let Some(loss) = databases::loss(members, member).filter(|_| !may_detach) {
                         return Err(Error::invalid(format!("the plan has changed: {loss}")));
                     }
                     let caller = self.caller(change.tx()).await?;

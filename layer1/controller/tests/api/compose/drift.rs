@@ -111,7 +111,11 @@ async fn a_service_loses_its_volume_only_with_consent() {
     let mut request = yaml("'b:/data'");
     let plan = world.api().plan_compose_for_review("shop", &mut request).await.unwrap();
     assert_eq!((plan.detached.len(), refusals(&plan)), (1, String::new()));
-    world.apply(&request).await;
+
+    // A push has no options, and uses up a stored consent.
+    world.api().add_consent("shop-web", controller_api::Risk::DetachData, "").await.unwrap();
+    world.apply(&yaml("'b:/data'")).await;
+    assert_eq!(world.api().consents("shop-web").await.unwrap(), []);
 }
 
 #[tokio::test]

@@ -1,8 +1,39 @@
 //! What a project does not expose unless it is told to.
 
-use controller_api::{ComposeFile, ComposeRequest, ComposeSource, HttpSettings, Route};
+use controller_api::{ComposeFile, ComposeRequest, ComposeSource, HttpSettings, Risk, Route};
 
-use super::world::{World, source, steps};
+use super::world::{World, refusals, source, steps, up};
+
+const INTERNAL: &str = "
+services:
+  admin: {image: 'shop:1', ports: ['8080:80'], networks: [back]}
+networks: {back: {internal: true}}
+";
+
+#[tokio::test]
+async fn an_internal_service_is_private_and_needs_consent_once() {
+    let world = World::start().await;
+    let api = world.api();
+    let text = refusals(&world.plan(&up(INTERNAL)).await);
+    assert!(text.ends_with("pass --accept internet-access"), "{text}");
+
+    // Version 0.6.0 deployed these files as if the network were not internal.
+    world.apply(&up(&INTERNAL.replace("true", "false"))).await;
+    let stored = serde_json::to_string(&source(INTERNAL)).unwrap().replace('\'', "''");
+    world.sql(&format!("UPDATE compose_sources SET source = '{stored}'")).await;
+    let listed = api.unsafe_apps().await.unwrap();
+    assert_eq!(listed[0].app, "shop-admin");
+    assert!(listed[0].problem.ends_with("its ports are public"), "{listed:?}");
+
+    let mut request = up(INTERNAL);
+    let plan = api.plan_compose_for_review("shop", &mut request).await.unwrap();
+    assert_eq!(plan.internal_apps(), ["shop-admin"]);
+    world.apply(&request).await;
+    assert_eq!(api.app_routes("shop-admin").await.unwrap(), []);
+    assert_eq!(api.consents("shop-admin").await.unwrap()[0].risk, Risk::InternetAccess);
+    assert_eq!(refusals(&world.plan(&up(INTERNAL)).await), "");
+    assert_eq!(api.unsafe_apps().await.unwrap(), []);
+}
 
 #[tokio::test]
 async fn a_templates_route_has_its_password_until_the_user_removes_it() {

@@ -295,8 +295,9 @@ async fn submit(
         return Err(Error::field("name", message));
     }
     let confirmed = fields.optional("digest");
-    let is_confirmed = existing.is_none() && template.is_some() && catalog.is_empty()
-        || confirmed == Some(&plan.digest);
+    let is_confirmed =
+        existing.is_none() && template.is_some() && catalog.is_empty() && plan.consents.is_empty()
+            || confirmed == Some(&plan.digest);
     if is_confirmed && plan.refusals.is_empty() {
         request.digest = Some(plan.digest);
         api.start_compose(name, &request).await?;

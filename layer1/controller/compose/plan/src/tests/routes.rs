@@ -49,6 +49,24 @@ fn published_ports_get_routes() {
 }
 
 #[test]
+fn a_service_with_only_internal_networks_gets_only_requested_routes() {
+    let case = Case::new();
+    let networks = "networks: {back: {internal: true}, front: {internal: false}}";
+    let route = "shop-a.flynn.example to port 80";
+    for (keys, top, is_internal, expected) in [
+        ("networks: [back], ports: ['80:80', '3022:22']", networks, true, ""),
+        ("ports: ['80:80']", "networks: {default: {internal: true}}", true, ""),
+        ("networks: [back], x-flynn: {ports: {80: http}}", networks, true, route),
+        ("networks: [back, front], ports: ['80:80']", networks, false, route),
+        ("network_mode: bridge, ports: ['80:80']", networks, false, route),
+    ] {
+        let services = format!("a: {{image: a, {keys}}}\n^{top}");
+        assert_eq!(routes(&case, &services), expected, "{keys}");
+        assert_eq!(case.accept(&services).internal.contains("a"), is_internal, "{keys}");
+    }
+}
+
+#[test]
 fn a_private_port_loses_its_requested_domain() {
     let mut case = Case::new();
     case.options.domains.push(Domain { service: "a".into(), ..Domain::default() });
