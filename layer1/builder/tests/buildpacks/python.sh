@@ -129,15 +129,51 @@ test_django_settings_are_checked() {
   put settings.py 'DEBUG = True' 'SECRET_KEY = "django-insecure-a"' 'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "data/db"}}'
   check='PATH=$PWD/bin:$PATH; find_app; check_django_settings'
   output=$(FLYNN_VOLUMES=$app/data in_python "$check")
-  contains "$output" 'DEBUG is True in settings'
   contains "$output" 'SECRET_KEY in settings is the one for development'
   lacks "$output" SQLite
-  lacks "$output" ALLOWED_HOSTS
   output=$(FLYNN_VOLUMES=$app/media in_python "$check")
   contains "$output" 'SQLite (DATABASES in settings)'
   contains "$output" migrating
-  put Procfile 'web: gunicorn wsgi'
-  contains "$(in_python "$check")" 'ALLOWED_HOSTS is empty'
+}
+
+# Usage: django_setting EXPRESSION [VARIABLE=VALUE…]. Evaluates it in a job, with the settings as `s`.
+django_setting() { env -i "${@:2}" .venv/bin/python -B -c "import django.conf; s = django.conf.Settings(); print($1)"; }
+
+test_all_django_processes_get_settings_for_production() {
+  /usr/bin/python3 -m venv --without-pip .venv
+  site=$(echo .venv/lib/python*/site-packages)
+  put "$site/django/utils/log.py" 'DEFAULT_LOGGING = {"handlers": {"console": {}}}'
+  put "$site/django/conf.py" 'class LazySettings: configure = None' 'class Settings:' \
+    '  def __init__(self): vars(self).update(vars(__import__("settings")))'
+  put manage.py ''
+  put settings.py 'import os; os.environ.setdefault("DEBUG", "1")' 'DEBUG = True' 'ALLOWED_HOSTS = MIDDLEWARE = []' \
+    'SECRET_KEY = os.environ.get("OWN_KEY", "django-insecure-a")' 'STATIC_URL = "static/"' \
+    'INSTALLED_APPS = ["django.contrib.staticfiles"]' 'NAMES = [os.path.abspath("db"), "new", "data/db", "link", ":memory:"]' \
+    'DATABASES = {name: {"ENGINE": "django.db.backends.sqlite3", "NAME": name} for name in NAMES}'
+  same "$(FLYNN_SQLITE_DIR=/data value 04-python 'kind=django; adjust_django_settings; echo "${FLYNN_SQLITE_DIR:-}"')" ''
+
+  same "$(django_setting 's.DEBUG, s.ALLOWED_HOSTS, s.MIDDLEWARE')" "False ['*'] ['flynn_django_static.StaticFilesMiddleware']"
+  same "$(django_setting 's.DEBUG, s.MIDDLEWARE' DEBUG=True)" 'True []'
+  same "$(django_setting s.SECRET_KEY)" django-insecure-a
+  same "$(django_setting s.SECRET_KEY DJANGO_SECRET_KEY=generated)" generated
+  same "$(django_setting s.SECRET_KEY DJANGO_SECRET_KEY=generated OWN_KEY=django-insecure-b)" django-insecure-b
+
+  volume=$TMPDIR/volume
+  mkdir "$volume"
+  ln -s /data/db link
+  names='*(database["NAME"] for database in s.DATABASES.values())'
+  same "$(django_setting "$names")" "$app/db new data/db link :memory:"
+  for text in first second; do
+    put db "$text"
+    same "$(django_setting "$names" "FLYNN_SQLITE_DIR=$volume")" "$volume/db $volume/new data/db link :memory:"
+    same "$(ls -A "$volume") $(cat "$volume/db")" 'db first'
+  done
+}
+
+test_only_a_variable_turns_on_the_debugger_of_flask() {
+  add_package flask-3.1
+  same "$(job_value '$FLASK_DEBUG')" 0
+  same "$(job_value '$FLASK_DEBUG' FLASK_DEBUG=1)" 1
 }
 
 # Usage: job_value TEXT [VARIABLE=VALUE…]. Expands the text after the frameworks' profile.

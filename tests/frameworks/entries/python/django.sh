@@ -13,6 +13,7 @@ home_path=/admin/login/
 use_django_login_form
 
 check() {
-  expect_text / 'The install worked successfully'
+  request / --header 'Accept: text/html'
+  [[ $status = 404 && $(cat "$body") != *DEBUG* ]] || fail "/ has status $status, or is a page of DEBUG"
   expect_page /admin/login/ 'Django administration'
 }

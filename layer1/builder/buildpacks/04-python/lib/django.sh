@@ -41,6 +41,18 @@ django_command() {
   fi
 }
 
+# Makes all Python processes of the app, including those of the build, use settings that suit production.
+adjust_django_settings() {
+  local site=(.venv/lib/python*/site-packages) directories
+  [ "$kind" = django ] || has_package django || return 0
+  # A build has no volumes. The database that it creates belongs in the slug, from which jobs copy it.
+  unset FLYNN_SQLITE_DIR
+  add_module flynn_django_settings <"$here/lib/flynn_django_settings.py"
+  add_module flynn_django_static <"$here/lib/flynn_django_static.py"
+  directories=$(realpath "$top" . "$(dirname "$(find_manage_py)")" | jq -Rnac '[inputs] | unique')
+  echo "import flynn_django_settings; flynn_django_settings.install(*$directories)" >"${site[0]}/flynn_django_settings.pth"
+}
+
 # Warns about settings that do not suit production, as the web process will probably see them.
 check_django_settings() {
   local manage directory file settings facts database
@@ -52,14 +64,8 @@ check_django_settings() {
   settings=${DJANGO_SETTINGS_MODULE:-$(django_settings "$file")}
   # Errors in the settings are reported by collectstatic, or when the app starts.
   facts=$(env -C "$directory" DJANGO_SETTINGS_MODULE="$settings" python - <"$here/lib/django_settings.py" 2>/dev/null) || return 0
-  if grep -qx debug <<<"$facts"; then
-    warn "DEBUG is True in $settings, so error pages show code and settings to every visitor: set DEBUG = False"
-  fi
   if grep -qx generated-key <<<"$facts"; then
     warn "SECRET_KEY in $settings is the one for development, and whoever can read the repository can forge sessions: read it from a variable"
-  fi
-  if grep -qx no-hosts <<<"$facts" && ! uses_flynn_django; then
-    warn "ALLOWED_HOSTS is empty in $settings, so Django rejects requests for the app's domains: set ALLOWED_HOSTS = [\"*\"]"
   fi
   database=$(sed -n 's/^sqlite //p' <<<"$facts")
   if [ -z "$database" ] || is_on_volume "$database"; then return 0; fi

@@ -6,12 +6,8 @@ import os
 settings = importlib.import_module(os.environ["DJANGO_SETTINGS_MODULE"])
 # The settings may have printed an unfinished line.
 print()
-if getattr(settings, "DEBUG", False):
-    print("debug")
 if str(getattr(settings, "SECRET_KEY", "")).startswith("django-insecure-"):
     print("generated-key")
-if not getattr(settings, "ALLOWED_HOSTS", None):
-    print("no-hosts")
 database = getattr(settings, "DATABASES", {}).get("default", {})
 name = str(database.get("NAME") or ":memory:")
 if database.get("ENGINE", "").endswith(("sqlite3", "spatialite")) and ":memory:" not in name:

@@ -47,6 +47,8 @@ listen_variables() {
 # Prints the frameworks' part of the profile.
 framework_profile() {
   if needs_postgresql_scheme; then cat "$here/lib/postgresql-scheme.sh"; fi
+  # This overrides a committed .flaskenv or .env, which is meant for development.
+  if has_package flask; then echo 'export FLASK_DEBUG="${FLASK_DEBUG:-0}"'; fi
   # A Procfile that has worked without these variables may run the framework behind another server.
   if has_old_defaults && has_procfile .; then return 0; fi
   listen_variables gradio GRADIO_SERVER_NAME GRADIO_SERVER_PORT
