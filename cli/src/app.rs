@@ -1,16 +1,16 @@
 //! What several commands read, check and say about an app.
 
 use controller_api::{
-    AppProblem, AppState, AppStatus, Membership, ProblemKind, ProcessCounts, Release,
-    ResourceSummary, RouteSummary, Volume,
+    AppProblem, AppState, AppStatus, Membership, ProblemKind, Release, ResourceSummary,
+    RouteSummary, Volume,
 };
 
+use crate::account;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
-use crate::{account, deploy};
 
 /// The value of `--team`, or an empty one for the controller's choice. An older controller would ignore it.
 pub(crate) async fn checked_team(controller: &Controller, team: Option<String>) -> Result<String> {
@@ -89,26 +89,18 @@ pub(crate) fn describe_volume(volume: &Volume) -> String {
     format!("{}{host}{state}", volume.label())
 }
 
-/// The notice for scaling a process type with volumes to more than one job.
-pub fn not_shared(release: &Release, counts: &ProcessCounts) -> Option<String> {
-    let several = counts.iter().filter(|(_, count)| **count > 1);
-    let mut with_volumes = several.filter_map(|(name, _)| {
-        Some((name, release.processes.get(name)?.per_job_volumes().next()?))
-    });
-    let (process_type, path) = with_volumes.next()?;
-    Some(format!("Each {process_type} job has its own volume at {path}: they share no files."))
-}
-
-/// Warns that a one-off job does not get the volumes that belong to single jobs. It never fails the command.
-pub(crate) async fn warn_if_not_shared(
+/// Explains which paths a one-off job of the release cannot write to. It never fails the command.
+pub(crate) async fn explain_read_only(
     controller: &Controller,
     app: &str,
+    release: &Release,
     command: &str,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let release = deploy::current(controller, app).await.ok().flatten().unwrap_or_default();
-    match controller_api::missing_volumes_warning(&release, command) {
-        Some(warning) => context.stderr(format!("warning: {warning}")),
-        None => Ok(()),
+    if let Some(note) = controller_api::read_only_volumes_note(release, command)
+        && controller.app(app).await.is_ok_and(|app| !app.is_system())
+    {
+        context.stderr(format!("warning: {note}"))?;
     }
+    Ok(())
 }

@@ -61,5 +61,4 @@ modules! {
     target: {target::{Target, TargetArgs}}
     text: {text::{DecodeError, decode}}
     time: {time::parse_at}
-    volume: {app::not_shared}
 }

@@ -110,7 +110,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let changed = changed.map_err(failed)?;
     if verb == "Added" {
-        app::warn_if_not_shared(&controller, &app, "the schedule", context).await?;
+        let release =
+            crate::deploy::current(&controller, &app).await.ok().flatten().unwrap_or_default();
+        app::explain_read_only(&controller, &app, &release, "the schedule", context).await?;
     }
     let Schedule { id, next_run_at, .. } = &changed;
     let next = next_run_at.filter(|_| verb != "Removed");

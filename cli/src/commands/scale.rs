@@ -13,10 +13,10 @@ use self::progress::Progress;
 use self::request::Request;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
+use crate::deploy;
 use crate::error::{Error, Result};
 use crate::job::note_sleeping;
 use crate::render::go_duration;
-use crate::{app, deploy};
 
 /// Show or change how many jobs of each process type run, and when they sleep or autoscale
 #[derive(Debug, clap::Parser)]
@@ -170,10 +170,6 @@ async fn change(
     let id = release.id.as_ref().ok_or_else(|| Error::msg("the release has no ID"))?;
     let response = controller.put_scale(app, id, &body).await?;
     context.stdout(format!("scaling {}\n", changes(&response)))?;
-    let note = response.wanted_processes().and_then(|counts| app::not_shared(release, counts));
-    if let Some(note) = note {
-        context.stderr(note)?;
-    }
     if let Some((events, progress)) = waiting {
         let job_timeout = wait::job_timeout(controller, app, release);
         wait::until_complete(events, &response, progress, job_timeout, context).await?;

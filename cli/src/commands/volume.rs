@@ -20,7 +20,7 @@ pub(crate) type Args = Listing<Action>;
 /// Manage volumes: directories whose files outlive jobs and releases
 #[derive(Debug, clap::Subcommand)]
 #[command(override_usage = "flynn volume [list] [--json]\n\
-    flynn volume add [--size <size>] <type>:<path>\n\
+    flynn volume add [--per-job] [--size <size>] <type>:<path>\n\
     flynn volume add --name <name> [--from <app>] [--read-only] [--size <size>] <type>:<path>\n\
     flynn volume resize --size <size> (<type>:<path> | <name>)\n\
     flynn volume remove [-y] (<type>:<path> | <name>)\n\
@@ -31,9 +31,12 @@ pub(crate) type Args = Listing<Action>;
     flynn volume recover [--host <host>] [--dry-run] [-y] [options]\n\
     flynn volume decommission <id>")]
 pub(crate) enum Action {
-    /// Add a volume, such as web:/data. Each job of the process type gets its own, unless it has a name
+    /// Add a volume, such as web:/data, or share one that exists. All jobs that are given the path see the same files
     Add {
-        /// Share the volume with all jobs that use this name. An existing volume at the path keeps its files
+        /// Give each job its own volume, and one-off jobs none. An existing volume at the path keeps its files
+        #[arg(long, conflicts_with = "name")]
+        per_job: bool,
+        /// Name the volume, to mount it at other paths or in other apps. An existing volume at the path keeps its files
         #[arg(short, long)]
         name: Option<String>,
         /// Mount the shared volume of this app, which must be in the same group
@@ -56,7 +59,7 @@ pub(crate) enum Action {
         /// The volume as TYPE:PATH, such as web:/data, or the name of a shared volume
         volume: String,
     },
-    /// Remove a volume and its files. For a shared volume, TYPE:PATH only unmounts it
+    /// Remove a volume and its files. If it has a name or other mounts, TYPE:PATH only unmounts it
     Remove {
         #[arg(short, long)]
         yes: bool,
@@ -98,10 +101,10 @@ pub(crate) enum Action {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match args.action {
         None => list::current(args.json, context).await,
-        Some(Action::Add { name: None, size, volume, .. }) => {
-            change::add(&volume, size.as_deref(), context).await
+        Some(Action::Add { name: None, per_job, size, volume, .. }) => {
+            change::add(&volume, size.as_deref(), per_job, context).await
         }
-        Some(Action::Add { name: Some(name), from, read_only, size, volume }) => {
+        Some(Action::Add { name: Some(name), from, read_only, size, volume, .. }) => {
             let size = size.as_deref().map(parse_volume_size).transpose()?.unwrap_or_default();
             let wanted = SharedVolume { name, app: from.unwrap_or_default(), size, read_only };
             shared::add(&volume, wanted, context).await
@@ -130,7 +133,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 }
 
 fn is_name(volume: &str) -> bool {
-    check_volume_name(volume).is_ok()
+    !volume.contains(':') && check_volume_name(volume).is_ok()
 }
 
 /// The app's volumes that hold data, including removed ones that can still be restored.

@@ -93,11 +93,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         // A controller without files would ignore the process type.
         controller.files(&app).await.map_err(requested::explain)?;
     }
-    if args.mounts_from.is_some()
-        && let Some(warning) = controller_api::missing_volumes_warning(&release, "the job")
-    {
-        context.stderr(format!("warning: {warning}"))?;
-    }
+    crate::app::explain_read_only(&controller, &app, &release, "the job", context).await?;
     let limits = limits::read(&listed(args.limits.as_deref()), context)?;
     let job = new_job(&args, &limits, &release, image);
     if args.retries > 0 {

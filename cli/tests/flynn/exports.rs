@@ -242,6 +242,7 @@ async fn the_volumes_of_an_app_share_a_snapshot_that_includes_no_other_app() {
 async fn an_import_with_the_original_password_in_a_file_is_not_started() {
     let demo = Demo::running().await;
     FakeBuilder::start(&demo).await;
+    demo.record_volume("demo", 1, "/data").await;
     for words in ["resource add redis", "volume add web:/data", "cron add @yearly purge"] {
         demo.succeeds(&format!("-a demo {words}")).await;
     }
@@ -257,7 +258,6 @@ async fn an_import_with_the_original_password_in_a_file_is_not_started() {
     };
     demo.host
         .extend(axum::Router::new().route("/storage/volumes/{id}/files", get(files).put(import)));
-    demo.record_volume("demo", 1, "/data").await;
     demo.succeeds("-a demo export -f e.tar").await;
 
     let output = demo.succeeds("import -f e.tar -n copy").await;

@@ -92,6 +92,50 @@ async fn concurrent_jobs_get_one_volume_and_its_host() {
 }
 
 #[tokio::test]
+async fn all_jobs_that_are_given_a_path_get_one_volume() {
+    let demo = Demo::start().await;
+    serve_volumes(&demo);
+    demo.succeeds("-a demo volume add web:/data").await;
+    demo.succeeds("-a demo volume add worker:/data").await;
+    let id = text(&one_off(&demo, "demo").await[0]["volume"]);
+    let claimed = async |kind| {
+        claim(&demo, "demo", kind, "host7").await.unwrap().volumes["/data"].to_string()
+    };
+    assert_eq!([claimed("web").await, claimed("worker").await], [id.as_str(); 2]);
+
+    demo.succeeds("-a demo volume remove web:/data").await;
+    demo.fails("-a demo volume remove -y web:/data", "at worker:/data").await;
+    let removed = demo.succeeds("-a demo volume remove -y worker:/data").await;
+    assert!(removed.err.contains("flynn -a demo volume restore web:/data"), "{removed:?}");
+    demo.succeeds("-a demo volume restore web:/data").await;
+    assert_eq!(claimed("web").await, id);
+
+    let unnamed = demo.current().await;
+    demo.succeeds("-a demo volume add --name files web:/data").await;
+    assert_eq!(claimed("web").await, id);
+    demo.succeeds(&format!("-a demo release rollback -y {unnamed}")).await;
+    assert_eq!(claimed("web").await, id);
+}
+
+#[tokio::test]
+async fn a_second_job_needs_a_choice_that_keeps_the_files() {
+    let mut first = release();
+    first["processes"]["web"]["volumes"] = json!([{"path": "/data"}, {"path": "/app"}]);
+    let demo = Demo::with(first, json!({"web": 1})).await;
+    let id = demo.record_volume("demo", 1, "/data").await;
+    demo.fails("-a demo scale web=2", "`flynn -a demo volume add web:/data`").await;
+    assert_eq!(one_off(&demo, "demo").await, Value::Null);
+    assert_eq!(demo.host.jobs()[0]["config"]["read_only_paths"], json!(["/app", "/data"]));
+
+    demo.succeeds("-a demo volume add web:/data").await;
+    demo.fails("-a demo scale web=2", "`flynn -a demo volume add --per-job web:/app`").await;
+    demo.succeeds("-a demo volume add --per-job web:/app").await;
+    demo.succeeds("-a demo scale web=2").await;
+    assert_eq!(one_off(&demo, "demo").await[0]["volume"], id);
+    assert_eq!(demo.host.jobs()[1]["config"].get("read_only_paths"), None);
+}
+
+#[tokio::test]
 async fn a_schedule_creates_the_volume_of_its_process_type() {
     let demo = in_group().await;
     let created = serve_volumes(&demo);
@@ -137,10 +181,9 @@ async fn an_existing_volume_becomes_shared_with_its_data() {
     first["processes"]["web"]["volumes"] = json!([{"path": "/data"}]);
     let demo = Demo::with(first, json!({})).await;
     let id = demo.record_volume("demo", 1, "/data").await;
-    for words in ["volume add worker:/data", "cron add @yearly true"] {
-        let output = demo.succeeds(&format!("-a demo {words}")).await;
-        assert!(output.err.contains("flynn volume add --name NAME web:/data"), "{output:?}");
-    }
+    demo.fails("-a demo volume add worker:/data", "it would lack the files of web:/data").await;
+    let output = demo.succeeds("-a demo cron add @yearly true").await;
+    assert!(output.err.contains("flynn volume add web:/data"), "{output:?}");
     let output = demo.succeeds("-a demo volume add --name data web:/data").await;
     assert!(output.err.contains("The volume keeps its files."), "{output:?}");
     demo.succeeds("-a demo volume add --name data worker:/data").await;
@@ -174,7 +217,8 @@ async fn an_existing_volume_becomes_shared_with_its_data() {
 async fn a_restored_shared_volume_does_not_replace_the_volume_at_its_former_path() {
     let demo = Demo::start().await;
     demo.record_volume("demo", 1, "/data").await;
-    for words in ["add --name old web:/data", "remove web:/data", "remove -y old", "add web:/data"]
+    for words in
+        ["add --name old web:/data", "remove web:/data", "remove -y old", "add --per-job web:/data"]
     {
         demo.succeeds(&format!("-a demo volume {words}")).await;
     }

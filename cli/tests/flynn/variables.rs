@@ -33,7 +33,10 @@ async fn concurrent_changes_all_succeed() {
         (&json!(5), &json!({"A": "1", "B": "1", "FOO": "bar"}))
     );
     assert_eq!(release["processes"]["web"]["resources"]["cpu"]["limit"], 500);
-    assert_eq!(release["processes"]["worker"]["volumes"], json!([{"path": "/data"}]));
+    assert_eq!(
+        release["processes"]["worker"]["volumes"],
+        json!([{"path": "/data", "name": "worker:/data"}])
+    );
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ impl World {
     /// The app has the volume 1 at `web:/data` on `host0`.
     async fn start() -> Self {
         let demo = Demo::start().await;
-        demo.succeeds("-a demo volume add web:/data").await;
+        demo.succeeds("-a demo volume add --per-job web:/data").await;
         let hosts = Arc::<Mutex<Hosts>>::default();
         demo.host.extend(routes("host0", &hosts));
         let target = FakeHost::start_as("host1", &demo.tasks, &demo.discoverd).await;
@@ -295,7 +295,8 @@ async fn an_unsuitable_target_is_refused() {
 async fn only_a_single_database_server_moves() {
     let world = World::start().await;
     let (demo, command) = (&world.demo, format!("-a db volume move {}", uuid(2)));
-    let server = json!({"args": ["/bin/db"], "resurrect": true, "volumes": [{"path": "/data"}]});
+    let volumes = json!([{"path": "/data", "per_job": true}]);
+    let server = json!({"args": ["/bin/db"], "resurrect": true, "volumes": volumes});
     let app = demo.app_with("db", json!({"processes": {"db": server}}), json!({"db": 2})).await;
     for (number, host) in [(2, "host0"), (3, "host2")] {
         world.record(number, json!({"app": app, "job_type": "db", "host_id": host})).await;

@@ -41,11 +41,11 @@ async fn add_deploys_a_release_and_explains_the_limitations() {
     let lines = [
         "2| Released v2: …",
         "2| Created release {release} with the volume web:/data.",
-        "2| Each of the 2 web jobs has its own volume at /data: they share no files.",
-        "2| A volume is stored on one host and is not replicated. Its job always runs on that host.",
+        "2| A volume is stored on one host and is not replicated. The jobs that use it run on that host.",
     ];
     demo.check("-a demo volume add --size 5GB web:/data", 0, &lines).await;
-    assert_eq!(declared(&demo).await, json!([{"path": "/data", "size": 5_u64 << 30}]));
+    let shared = json!({"path": "/data", "size": 5_u64 << 30, "name": "web:/data"});
+    assert_eq!(declared(&demo).await, json!([shared]));
     let error = r#"unknown process type "wbe" (available: web, worker)"#;
     demo.fails("-a demo volume add wbe:/data", error).await;
 }

@@ -113,6 +113,20 @@ fn a_new_volume_begins_with_what_the_image_has_there() {
 }
 
 #[test]
+fn a_read_only_path_keeps_the_volumes_in_it_writable() {
+    for (file, is_written) in [("/data/a", false), ("/missing/a", false), ("/data/inner/a", true)] {
+        let mut job = Job::new(&["write", file, "text"]);
+        let source = job.dir.path().join("volume");
+        fs::create_dir(&source).unwrap();
+        job.spec.volumes =
+            vec![BindMount { source, target: "/data/inner".to_owned(), writeable: true }];
+        job.spec.readonly_paths = vec!["/data".to_owned(), "/missing".to_owned()];
+        job.launch();
+        assert_eq!(job.finish().exit.code == Some(0), is_written, "{file}");
+    }
+}
+
+#[test]
 fn a_shared_volume_is_filled_once_and_keeps_its_first_owner() {
     let dir = tempfile::tempdir().unwrap();
     let volume = dir.path().join("volume");

@@ -140,7 +140,7 @@ async fn pack(
 
 pub fn pack_job(release: &Release) -> NewJob {
     let has_mounts = controller_api::files::paths(release).next().is_some()
-        || release.shared_volumes().next().is_some();
+        || release.volume_names().next().is_some();
     NewJob {
         release: release.id.clone(),
         // A job that names its artifacts gets neither configuration files nor shared volumes, which hide the build's files.

@@ -2,7 +2,7 @@
 //! Resizing needs no release.
 
 use controller_api::{
-    Role, Volume, VolumeName as Name, VolumesChange, parse_volume_size as parse_size,
+    Release, Role, Volume, VolumeName as Name, VolumesChange, parse_volume_size as parse_size,
 };
 use kit_ids::ReleaseId;
 use kit_units::format_size;
@@ -16,32 +16,36 @@ use crate::render::time;
 use crate::terminal::{expand_id, is_short_id};
 use crate::{app, deploy, role};
 
-pub(super) async fn add(name: &str, size: Option<&str>, context: &mut Context<'_>) -> Result<()> {
-    let name = Name::parse(name)?;
+pub(super) async fn add(
+    name: &str,
+    size: Option<&str>,
+    per_job: bool,
+    context: &mut Context<'_>,
+) -> Result<()> {
+    let name = parse_name(name)?;
     let size = size.map(parse_size).transpose()?.unwrap_or_default();
     let (controller, app) = context.controller_and_app()?;
     let data = in_use(&name, existing(&controller, &app).await?);
-    let (id, release) = change(&controller, &app, &name, &adding(&name, size), context).await?;
+
+    let sizes = [(name.path.clone(), size)].into();
+    let request = if per_job {
+        VolumesChange { per_job: sizes, ..VolumesChange::default() }
+    } else {
+        VolumesChange { add: sizes, ..VolumesChange::default() }
+    };
+    let (_, release) = change(&controller, &app, &name, &request, context).await?;
     context.stderr(format!("Created release {release} with the volume {name}."))?;
-    if let Some(found) = data.first() {
+
+    let current = deploy::current(&controller, &app).await?.unwrap_or_default();
+    if let Some(other) = other_mount(&name, &current) {
+        context.stderr(format!("It has the same files as {other}."))?;
+    } else if let Some(found) = data.first() {
         let limit =
             if found.size > 0 { format_size(found.size) } else { "the host's disk".to_owned() };
-        context.stderr(format!(
-            "The volume still has its previous files; its size limit is {limit}."
-        ))?;
-    }
-    let formation = optional(controller.formation(&app, &id).await)?;
-    let counts = formation.and_then(|formation| formation.processes).unwrap_or_default();
-    let Name { process_type, path } = &name;
-    match counts.get(process_type).copied().unwrap_or(0) {
-        0 => context.stderr(format!("The volume is created when the first {process_type} job starts."))?,
-        1 => {}
-        count => context.stderr(format!(
-            "Each of the {count} {process_type} jobs has its own volume at {path}: they share no files."
-        ))?,
+        context.stderr(format!("The volume keeps its files; its size limit is {limit}."))?;
     }
     context.stderr(
-        "A volume is stored on one host and is not replicated. Its job always runs on that host.",
+        "A volume is stored on one host and is not replicated. The jobs that use it run on that host.",
     )?;
     app::warn_if_preview(&controller, &app, context).await
 }
@@ -76,8 +80,19 @@ pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) ->
     context.stderr(format!("Resized {name} to {shown}."))
 }
 
-fn adding(name: &Name, size: i64) -> VolumesChange {
-    VolumesChange { add: [(name.path.clone(), size)].into(), ..VolumesChange::default() }
+/// An image's volume may be at a path where none can be added. The controller refuses a new one there.
+fn parse_name(text: &str) -> Result<Name> {
+    Ok(Name::parse(text).or_else(|error| Name::split(text).ok_or(error))?)
+}
+
+/// Another place at which the release mounts the shared volume at `name`.
+fn other_mount(name: &Name, release: &Release) -> Option<Name> {
+    let own = name.request_in(release)?;
+    let same = release
+        .shared_volumes()
+        .filter(|(_, other)| (&other.app, &other.name) == (&own.app, &own.name));
+    same.map(|(process_type, other)| Name::new(process_type, &other.path))
+        .find(|other| other != name)
 }
 
 /// Deploys a change of the volumes of the process type in `name`. Returns the release, and its name for messages.
@@ -110,11 +125,16 @@ fn in_use(name: &Name, volumes: Vec<Volume>) -> Vec<Volume> {
 }
 
 pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> Result<()> {
-    let name = Name::parse(name)?;
+    let name = parse_name(name)?;
     let (controller, app) = context.controller_and_app()?;
     let current = deploy::current(&controller, &app).await?.unwrap_or_default();
     let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
-    if let Some(request) = name.request_in(&current).filter(|request| request.is_shared()) {
+    let shared = name.request_in(&current).filter(|request| request.is_shared());
+    // A volume without a name of its own is removed with its last mount, and is called after its first.
+    let is_last = other_mount(&name, &current).is_none();
+    let unnamed = shared.filter(|request| is_last && request.app.is_empty());
+    let unnamed = unnamed.and_then(|request| Name::split(&request.name));
+    if let Some(request) = shared.filter(|_| unnamed.is_none()) {
         let (_, without) = change(&controller, &app, &name, &remove, context).await?;
         let (owner, volume) =
             (if request.app.is_empty() { &app } else { &request.app }, &request.name);
@@ -124,9 +144,11 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
         ));
     }
     role::require(&controller, &app, Role::Admin, "removing a volume").await?;
-    let (is_in_release, data) =
-        (name.is_in(&current), in_use(&name, existing(&controller, &app).await?));
-    if let Some(volume) = data.iter().find(|volume| volume.is_shared() && !is_in_release) {
+    let stored = unnamed.unwrap_or_else(|| name.clone());
+    let is_in_release = name.is_in(&current);
+    let data = in_use(&stored, existing(&controller, &app).await?);
+    let named = data.iter().find(|volume| volume.label() != stored.to_string());
+    if let Some(volume) = named.filter(|_| !is_in_release) {
         return Err(Error::msg(format!(
             "cannot remove {name}: it has become the shared volume {}",
             volume.name
@@ -145,10 +167,10 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
         let (_, without) = change(&controller, &app, &name, &remove, context).await?;
         context.stderr(format!("Created release {without} without the volume {name}."))?;
     }
-    let removed = controller.remove_volumes(&app, &name.process_type, &name.path).await?;
-    match data.iter().find(|volume| volume.is_shared()) {
+    let removed = controller.remove_volumes(&app, &stored.process_type, &stored.path).await?;
+    match named {
         Some(kept) => context.stderr(format!("Its files stay in the shared volume {}.", kept.name)),
-        None => context.stderr(kept_notice(&app, &name, &removed)),
+        None => context.stderr(kept_notice(&app, &stored, &removed)),
     }
 }
 
@@ -184,7 +206,9 @@ pub(super) async fn restore(
         }
     };
     let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
-    let release = change(&controller, &app, &name, &adding(&name, size), context).await;
+    let attach =
+        VolumesChange { attach: [(path.clone(), size)].into(), ..VolumesChange::default() };
+    let release = change(&controller, &app, &name, &attach, context).await;
     if release.is_err() {
         context.stderr(format!(
             "The files were restored, but {app} does not use them yet. To try again: flynn -a {app} volume add {name}"

@@ -29,6 +29,10 @@ pub(super) async fn current(json: bool, context: &mut Context<'_>) -> Result<()>
     });
     let unused = volumes
         .iter()
+        .chain(shared.iter().filter(|volume| {
+            has_default_name(volume)
+                && release.shared_volumes().all(|(_, request)| request.name != volume.name)
+        }))
         .map(|volume| Name { process_type: volume.job_type.clone(), path: volume.path.clone() })
         .find(|name| !name.is_in(&release));
     volumes.extend(declared.collect::<Vec<_>>());
@@ -122,6 +126,10 @@ fn row(volume: &Volume, jobs: &[Job], context: &Context<'_>) -> [String; 6] {
     ]
 }
 
+fn has_default_name(volume: &Volume) -> bool {
+    Name::split(&volume.name).is_some_and(|name| name.is_of(volume))
+}
+
 fn or_none(text: &str) -> String {
     if text.is_empty() { NONE } else { text }.to_owned()
 }
@@ -169,10 +177,11 @@ pub(super) async fn orphaned(json: bool, context: &mut Context<'_>) -> Result<()
 }
 
 fn removed_row(volume: &Volume) -> [String; 5] {
+    // A volume with a name of its own is restored by that name.
+    let is_named = !volume.name.is_empty() && !has_default_name(volume);
     [
-        // A shared volume is restored by its name.
-        if volume.name.is_empty() { volume.job_type.clone() } else { "(shared)".to_owned() },
-        if volume.name.is_empty() { volume.path.clone() } else { volume.name.clone() },
+        if is_named { "(shared)".to_owned() } else { volume.job_type.clone() },
+        if is_named { volume.name.clone() } else { volume.path.clone() },
         size(volume),
         volume.host_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         volume.kept_until.map(time).unwrap_or_default(),

@@ -52,7 +52,6 @@ mod similar;
 mod target;
 mod text;
 mod time;
-mod volume;
 
 /// Parses the arguments of one subcommand.
 fn parse_args<T: clap::Args>(words: &[&str]) -> T {

@@ -41,6 +41,9 @@ pub struct ContainerConfig {
     pub mounts: Vec<Mount>,
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub volumes: Vec<VolumeBinding>,
+    /// An extension: directories that the job cannot write to, unless they are in one of its volumes.
+    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
+    pub read_only_paths: Vec<String>,
     /// Ports the program listens on.
     #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub ports: Vec<Port>,

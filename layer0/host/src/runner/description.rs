@@ -271,7 +271,15 @@ pub(super) fn describe(config: &Config, job: &Job, made: Prepared) -> Result<Job
         capabilities: capabilities(job),
         devices: devices(job),
         masked_paths: Vec::new(),
-        readonly_paths: Vec::new(),
+        readonly_paths: (wire.read_only_paths.iter())
+            .filter(|path| {
+                !wire
+                    .volumes
+                    .iter()
+                    .any(|volume| std::path::Path::new(path).starts_with(&volume.target))
+            })
+            .cloned()
+            .collect(),
         writeable_cgroups: wire.writeable_cgroups,
         host_pid_namespace: wire.host_pid_namespace,
         services,

@@ -27,6 +27,8 @@ pub struct VolumeEntry {
     /// The app that owns the shared volume.
     pub app: String,
     pub read_only: bool,
+    /// Each job gets its own volume.
+    pub per_job: bool,
 }
 
 /// A value of `files`, whose keys are paths in the job.

@@ -247,7 +247,7 @@ pub use operation::{
 pub use port::{MAX_PORTS, port_service};
 pub use process_settings::{
     DEFAULT_STOP_TIMEOUT, NewHealthCheck, ProcessSettings, SettingError, StopTimeout,
-    effective_stop_timeout, missing_volumes_warning,
+    effective_stop_timeout, read_only_volumes_note,
 };
 pub use quota::{QuotaLimits, QuotaUsage, REASON_QUOTA_EXCEEDED, TeamQuota};
 pub use release::{

@@ -233,15 +233,13 @@ fn validate_check(check: HealthCheck) -> Result<HealthCheck, SettingError> {
     }
 }
 
-/// The warning for a release command or another one-off job of a release with volumes that are not shared.
-pub fn missing_volumes_warning(release: &crate::Release, command: &str) -> Option<String> {
-    let volumes = release.processes.iter().flat_map(|(name, process)| {
-        process.per_job_volumes().map(move |path| format!("{name}:{path}"))
-    });
-    let volumes: Vec<String> = volumes.collect();
-    let (first, all) = (volumes.first()?, volumes.join(", "));
+/// Explains why a release command or another one-off job cannot write to the paths of volumes that are not shared.
+pub fn read_only_volumes_note(release: &crate::Release, command: &str) -> Option<String> {
+    let volumes: Vec<String> = release.undecided_volumes().map(|name| name.to_string()).collect();
+    let first = volumes.first()?;
     Some(format!(
-        "{command} runs without the app's volumes ({all}): what it writes there is discarded. \
-         To share a volume with it: `flynn volume add --name NAME {first}`"
+        "{command} runs without the app's volumes ({}), and cannot write there. To share one with it: \
+         `flynn volume add {first}`. To let it write temporary files: `flynn volume add --per-job {first}`",
+        volumes.join(", ")
     ))
 }

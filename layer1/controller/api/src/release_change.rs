@@ -115,10 +115,17 @@ impl LimitsChange {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct VolumesChange {
-    /// The sizes of new volumes by path, in bytes. With 0, the host's disk is the limit.
+    /// The sizes of new shared volumes by path, in bytes. With 0, the host's disk is the limit. A volume that is not shared
+    /// becomes shared with its files, and a path that another process type has gets that type's volume.
     #[serde(skip_serializing_if = "absent")]
     pub add: BTreeMap<String, i64>,
-    /// Shared volumes by path. If the process type has its own volume at a path, that becomes the shared one.
+    /// Like `add`, but each job gets its own volume.
+    #[serde(skip_serializing_if = "absent")]
+    pub per_job: BTreeMap<String, i64>,
+    /// Like `add`, for restored volumes: they are shared only if they were before.
+    #[serde(skip_serializing_if = "absent")]
+    pub attach: BTreeMap<String, i64>,
+    /// Shared volumes with a name, by path. If the process type has its own volume at a path, that becomes the shared one.
     #[serde(skip_serializing_if = "absent")]
     pub share: BTreeMap<String, crate::SharedVolume>,
     /// New sizes by path, in bytes. They apply only to volumes that are created later.

@@ -16,7 +16,7 @@ use kit_ids::DeploymentId;
 
 use crate::apps::autoscaling::changes;
 use crate::apps::release_authorization::{Starter, authorize};
-use crate::apps::{architecture, cron, fields, formations, protection, sizes};
+use crate::apps::{architecture, cron, fields, formations, protection, sizes, volumes};
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::Controller;
@@ -61,6 +61,9 @@ pub(crate) async fn start_after(
     let deployment = if can_start && (runs || has_jobs || command.is_some()) {
         crate::apps::hold::refuse_for(change.tx(), app, "deploy").await?;
         formations::deployable(release)?;
+        let counts = [&wanted.processes, &requested];
+        Box::pin(volumes::second_job::check_deployment(change.tx(), app, release, &counts, runs))
+            .await?;
         let current = app.release.as_ref().map(|id| id.as_str());
         sizes::active_formations(change.tx(), &store::apps::id(app)?, current).await?;
         if runs {

@@ -173,7 +173,7 @@ pub(crate) async fn list_for_backup(
 /// How long the data of a removed volume or a deleted app is kept.
 pub(crate) const KEPT_DAYS: i32 = 7;
 
-/// Names volumes of an app: a shared one, or those of which the jobs of a type have one each.
+/// Names volumes of an app: a shared one, or those at a process type's path, unless they have been given another name.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Name {
@@ -192,9 +192,7 @@ impl Name {
     }
 
     pub(crate) fn matches(&self, volume: &Volume) -> bool {
-        volume.name == self.name
-            && (!self.name.is_empty()
-                || (&volume.job_type, &volume.path) == (&self.job_type, &self.path))
+        volume.label() == self.to_string()
     }
 }
 
@@ -207,7 +205,7 @@ impl std::fmt::Display for Name {
 
 /// The volumes that the app `$1` has under a [`Name`] (`$2` to `$4`).
 const NAMED: &str = "app_id = $1::text::uuid AND state <> 'destroyed' \
-     AND name = $4 AND ($4 <> '' OR (job_type = $2 AND path = $3))";
+     AND coalesce(nullif(name, ''), job_type || ':' || path) = coalesce(nullif($4::text, ''), $2::text || ':' || $3::text)";
 
 pub(crate) async fn remove(change: &Change<'_>, app: &AppId, name: &Name) -> Result<Vec<Volume>> {
     let query = format!(

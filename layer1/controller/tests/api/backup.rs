@@ -221,7 +221,7 @@ async fn a_backup_has_the_master_keys_of_its_database() {
 #[tokio::test]
 async fn a_shared_volume_is_saved_with_the_volumes_that_need_its_host() {
     let platform = Platform::start(&[], &[UNREADABLE, READABLE], DEADLINE).await;
-    let change = r#"{"add": {"/bad": 0}, "share": {"/good": {"name": "data"}}}"#;
+    let change = r#"{"per_job": {"/bad": 0}, "share": {"/good": {"name": "data"}}}"#;
     platform.server.patch("/apps/demo/processes/web/volumes", change).await.ok();
     let (backup, _) = platform.back_up("/backup").await;
     let [(shared, files), (own, _)] = [READABLE, UNREADABLE].map(|id| saved(&backup, id));

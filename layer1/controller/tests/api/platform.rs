@@ -74,7 +74,7 @@ impl TestPlatform {
         let body = serde_json::json!({
             "app_id": self.app,
             "artifacts": old["artifacts"],
-            "processes": { "web": { "args": ["web"], "volumes": [{ "path": "/data" }] } },
+            "processes": { "web": { "args": ["web"], "volumes": [{ "path": "/data", "per_job": true }] } },
         });
         self.server.post("/releases", &body.to_string()).await.field("id")
     }

@@ -1,6 +1,8 @@
 //! Volumes that people remove by name and have back, and those of process types that return.
 
-use serde_json::json;
+use controller_api::NewBuildDeployment;
+use fixture::TestCluster;
+use serde_json::{Value, json};
 
 use crate::examples::{demo, release};
 use crate::support::Server;
@@ -19,6 +21,55 @@ pub(crate) async fn record(
         "path": "/data", "size": 1 << 30,
     });
     assert_eq!(server.put("/volumes/x", &body.to_string()).await.status, 200);
+}
+
+/// A request to deploy a new image that declares these volumes, from a repository with these volumes in `app.json`.
+async fn build(cluster: &TestCluster, declared: &[&str], stated: Value) -> NewBuildDeployment {
+    let mut manifest: Value = serde_json::from_str(fixture::MANIFEST).unwrap();
+    manifest["meta"] = json!({"image.volumes": json!(declared).to_string(), "image.ports": "[80]"});
+    let uri = format!("http://blobstore.discoverd/{}", kit_ids::ArtifactId::random());
+    let image = json!({"type": "flynn", "uri": uri, "manifest": manifest,
+        "layer_url_template": "http://blobstore.discoverd/layers/{id}.squashfs"});
+    let artifact = cluster.post("/artifacts?app=shop", &image.to_string()).await.field("id");
+    let build =
+        json!({"artifact": artifact, "meta": {"git": "true"}, "settings": {"volumes": stated}});
+    serde_json::from_value(json!({ "build": build })).unwrap()
+}
+
+#[tokio::test]
+async fn builds_add_volumes_unless_they_were_removed_or_would_split_files() {
+    let cluster = TestCluster::start().await;
+    cluster.team_app("a", "shop").await;
+    let api = cluster.api();
+    let deploy = async |declared: &[&str], stated: Value| {
+        let request = build(&cluster, declared, stated).await;
+        api.deploy_build("shop", &request).await.map_err(|error| error.to_string())?;
+        cluster.settle("shop").await;
+        Ok::<_, String>(cluster.release("shop").await["processes"]["web"]["volumes"].take())
+    };
+    deploy(&[], json!({})).await.unwrap();
+    assert_eq!(deploy(&["/a"], json!({})).await.unwrap(), json!([{"path": "/a"}]));
+
+    // Up to 0.6.0, a second job was allowed.
+    cluster
+        .sql(r#"UPDATE formations SET processes = '{"web": 2}' WHERE processes ->> 'web' = '1'"#)
+        .await;
+    deploy(&["/a"], json!({})).await.unwrap();
+    let [listed] = &api.unsafe_apps().await.unwrap()[..] else { panic!("not one unsafe app") };
+    assert!(listed.fix.contains("flynn -a shop volume add web:/a"), "{listed:?}");
+    let refusal = deploy(&["/a", "/b"], json!({})).await.unwrap_err();
+    assert!(refusal.contains("flynn -a shop volume add --per-job web:/b"), "{refusal}");
+
+    cluster.patch("/apps/shop/processes/web/volumes", r#"{"remove": ["/a"]}"#).await.ok();
+    cluster.settle("shop").await;
+    // Up to 0.6.0, no release recorded the removal.
+    cluster.sql("UPDATE releases SET meta = meta - 'volumes.removed'").await;
+    let stated = json!({"web": [{"path": "/b"}, {"path": "/c", "per_job": true}]});
+    let expected = json!([{"path": "/b", "name": "web:/b"}, {"path": "/c", "per_job": true}]);
+    assert_eq!(deploy(&["/a", "/b"], stated).await.unwrap(), expected);
+    assert!(api.unsafe_apps().await.unwrap().is_empty());
+    assert_eq!(deploy(&["/a", "/b"], json!({})).await.unwrap(), Value::Null);
+    assert_eq!(deploy(&["/a", "/b"], json!({})).await.unwrap(), Value::Null);
 }
 
 #[tokio::test]

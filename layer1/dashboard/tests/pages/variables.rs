@@ -85,7 +85,7 @@ async fn limits_and_volumes_are_deployed() {
     assert_eq!(done.notice, "Nothing differs from the current release.");
     let worker = &site.cluster.release("shop").await["processes"]["worker"];
     assert_eq!(worker["resources"]["memory"]["limit"], 1 << 29);
-    assert_eq!(worker["volumes"], json!([{"path": "/data"}]));
+    assert_eq!(worker["volumes"], json!([{"path": "/data", "name": "worker:/data"}]));
 
     let done = browser
         .post("/apps/shop/data/volumes/worker%3A%2Fdata/remove", &[("confirm", "shop")])

@@ -59,14 +59,19 @@ fn limits(texts: &[String]) -> Result<LimitsChange, String> {
 
 fn volume(key: &str, entry: &VolumeEntry) -> Result<(String, VolumeReq), String> {
     let VolumeName { process_type, path } = VolumeName::parse(key).map_err(text)?;
-    let VolumeEntry { size, name, app, read_only } = entry.clone();
+    let VolumeEntry { size, name, app, read_only, per_job } = entry.clone();
     let size = size.as_deref().map_or(Ok(0), parse_volume_size).map_err(text)?;
-    if !name.is_empty() {
+    if per_job && !name.is_empty() {
+        return Err("a volume with a name is shared, and cannot have per_job".to_owned());
+    } else if !name.is_empty() {
         check_volume_name(&name).map_err(text)?;
     } else if read_only || !app.is_empty() {
-        return Err("app and read_only apply only to a shared volume: set name".to_owned());
+        return Err("app and read_only apply only to a volume with a name: set name".to_owned());
     }
-    Ok((process_type, VolumeReq { path, size, name, app, read_only, ..VolumeReq::default() }))
+    Ok((
+        process_type,
+        VolumeReq { path, size, name, app, read_only, per_job, ..VolumeReq::default() },
+    ))
 }
 
 fn route(entry: &RouteEntry, earlier: &[DeclaredRoute]) -> Result<DeclaredRoute, String> {

@@ -100,9 +100,9 @@ pub(super) async fn postdeploy(
     }
 }
 
-/// A volume belongs to one job at a time, and the running release has it.
+/// A volume that is not shared belongs to one job at a time, and the running release has it.
 async fn warn_about_volumes(release: &Release, command: &str, terminal: &mut Terminal) {
-    if let Some(warning) = controller_api::missing_volumes_warning(release, command) {
+    if let Some(warning) = controller_api::read_only_volumes_note(release, command) {
         terminal.print_line(&format!("-----> WARN: {warning}")).await;
     }
 }

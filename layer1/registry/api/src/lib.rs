@@ -46,8 +46,8 @@ const COMMAND: &str = "command";
 /// The port for slugs, and for images that expose none. The process receives it in PORT.
 const DEFAULT_PORT: u16 = 8080;
 
-/// The release that runs `image`. It keeps the environment, limits and volumes of the current release. The app's first
-/// image adds the volumes that it declares.
+/// The release that runs `image`. It keeps the environment, limits and volumes of the current release. The image adds
+/// the volumes that it declares.
 pub fn release(app: &App, current: Option<&Release>, image: &Artifact) -> Release {
     release_with(app, current, image, |_| {})
 }
@@ -65,15 +65,12 @@ pub fn release_with(
     if old.meta.contains_key(META_WEB_COMMAND) {
         processes.entry(main_type(&old.processes).to_owned()).or_default().args.clear();
     }
-    let is_first_image = volumes::is_first_image(old);
     let mut release = Release { processes, ..bare_release(app, old, image) };
     edit(&mut release);
     server::apply_port(&mut release);
     let first = server::first_type(&release, &manifest);
     let first = first.unwrap_or_else(|| main_type(&release.processes).to_owned());
-    if let Some(process) = release.processes.get_mut(&first).filter(|_| is_first_image) {
-        volumes::add(process, &ImageFacts::from_manifest(&manifest).volumes);
-    }
+    volumes::add(&mut release, &first, &ImageFacts::from_manifest(&manifest).volumes);
     release
 }
 
@@ -263,19 +260,22 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_image_adds_volumes() {
+    fn an_image_adds_its_volumes_unless_they_were_removed() {
         let meta = [("image.volumes".to_owned(), r#"["/data"]"#.to_owned())];
         let manifest = ImageManifest { meta: meta.into(), ..ImageManifest::default() };
         let id = Some("0f0e0d0c-1111-4222-8333-abcdefabcdef".parse().unwrap());
         let manifest = serde_json::to_value(&manifest).ok();
         let image = Artifact { id, manifest, ..Artifact::default() };
         let app = App { name: "demo".to_owned(), ..App::default() };
-        let mut first = release(&app, None, &image);
+        let earlier = release(&app, None, &Artifact { manifest: None, ..image.clone() });
+        let mut first = release(&app, Some(&earlier), &image);
         assert_eq!(first.processes["web"].volumes[0].path, "/data");
         assert!(explain_new_volumes(None, &first).unwrap().contains("files in web:/data persist"));
         let second = release(&app, Some(&first), &image);
         assert_eq!(explain_new_volumes(Some(&first), &second), None);
         first.processes.get_mut("web").unwrap().volumes.clear();
+        first.record_removed_volumes(second.volume_names());
+        first.meta.insert("git".to_owned(), "true".to_owned());
         assert!(release(&app, Some(&first), &image).processes["web"].volumes.is_empty());
     }
 

@@ -1,26 +1,18 @@
-//! Adds the VOLUMEs of an app's first image to its HTTP process type. Later images add none, so a volume that a user
-//! removed stays removed.
+//! Adds the VOLUMEs of an app's images to its first process type, except for those that a user has removed.
 
-use controller_api::{Artifact, ProcessType, Release, VolumeReq};
+use controller_api::{Artifact, ProcessType, Release, VolumeName};
 use kit_oci::ImageFacts;
 
 /// Temporary and kernel directories, which never become volumes.
 const TEMPORARY: [&str; 8] =
     ["/dev", "/proc", "/run", "/sys", "/tmp", "/var/cache", "/var/run", "/var/tmp"];
 
-/// Whether the app has not run an image yet.
-pub(crate) fn is_first_image(old: &Release) -> bool {
-    old.artifacts.is_empty() || old.meta.keys().any(|name| super::is_slug_metadata(name))
-}
-
 /// Adds an image's volumes to a process type. Existing volumes take precedence.
-pub(crate) fn add(process: &mut ProcessType, declared: &[String]) {
+pub(crate) fn add(release: &mut Release, process_type: &str, declared: &[String]) {
     for path in declared.iter().map(|path| path.trim_end_matches('/')) {
         let is_temporary = TEMPORARY.iter().any(|temporary| is_within(path, temporary));
-        let overlaps =
-            |known: &VolumeReq| is_within(path, &known.path) || is_within(&known.path, path);
-        if !path.is_empty() && !is_temporary && !process.volumes.iter().any(overlaps) {
-            process.volumes.push(VolumeReq { path: path.to_owned(), ..VolumeReq::default() });
+        if !path.is_empty() && !is_temporary {
+            VolumeName::new(process_type, path).add_unless_removed(release);
         }
     }
 }
@@ -45,33 +37,31 @@ fn is_within(path: &str, outer: &str) -> bool {
     path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-/// A notice about the volumes that `new` has and `old` did not.
+/// A notice about the volumes that the image of `new` has added.
 pub fn explain_new_volumes(old: Option<&Release>, new: &Release) -> Option<String> {
-    let known = old.map(names).unwrap_or_default();
-    let made: Vec<String> = names(new).into_iter().filter(|name| !known.contains(name)).collect();
-    (!made.is_empty()).then(|| {
-        let made = made.join(", ");
-        format!("The image declares a volume: files in {made} persist across jobs, on one host's disk. See `flynn volume`")
+    let added = new.undecided_volumes().filter(|name| !old.is_some_and(|old| name.is_in(old)));
+    let added: Vec<String> = added.map(|name| name.to_string()).collect();
+    (!added.is_empty()).then(|| {
+        let added = added.join(", ");
+        format!("The image declares a volume: files in {added} persist across jobs, on one host's disk. See `flynn volume`")
     })
-}
-
-fn names(release: &Release) -> Vec<String> {
-    let volumes = |(name, process): (&String, &ProcessType)| -> Vec<String> {
-        process.volumes.iter().map(|volume| format!("{name}:{}", volume.path)).collect()
-    };
-    release.processes.iter().flat_map(volumes).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use controller_api::VolumeReq;
+
     use super::*;
 
     #[test]
     fn declared_volumes_are_added_to_user_volumes() {
         let own = VolumeReq { path: "/data".to_owned(), size: 5, ..VolumeReq::default() };
-        let mut process = ProcessType { volumes: vec![own.clone()], ..ProcessType::default() };
+        let process = ProcessType { volumes: vec![own.clone()], ..ProcessType::default() };
+        let mut release =
+            Release { processes: [("web".to_owned(), process)].into(), ..Release::default() };
         let declared = ["/data/db", "/var/lib/db/", "/", "/tmp", "/var/cache/nginx", "/tmpfiles"];
-        add(&mut process, &declared.map(str::to_owned));
+        add(&mut release, "web", &declared.map(str::to_owned));
+        let process = &release.processes["web"];
         let paths: Vec<_> = process.volumes.iter().map(|volume| volume.path.as_str()).collect();
         assert_eq!(paths, ["/data", "/var/lib/db", "/tmpfiles"]);
         assert_eq!(process.volumes[0], own);

@@ -27,7 +27,7 @@ fn commands_and_files_reach_a_job_and_its_volume() {
         flynn(&["scale", "web=0"])?;
         let error = refusal(&["volume", "add", "--size", "9999TB", "worker:/data"])?;
         ensure!(error.contains("no host has more than"), "{error}");
-        flynn(&["volume", "add", "--size", "16MB", "worker:/data"])?;
+        flynn(&["volume", "add", "--per-job", "--size", "16MB", "worker:/data"])?;
         flynn(&["scale", "worker=1"])?;
 
         ensure!(exec(&["read", "/proc/self/status"])?.contains("\nUid:\t33\t"));

@@ -119,8 +119,10 @@ fn mount_cgroup(view: &CgroupMount, writeable: bool) -> io::Result<()> {
 }
 
 fn hide(config: &InitConfig) -> Result<(), SetupError> {
-    let read_only = READ_ONLY.into_iter().chain(config.readonly_paths.iter().map(String::as_str));
-    for path in read_only {
+    for path in &config.readonly_paths {
+        protect_directory(Path::new(path)).step_with(|| format!("making {path} read-only"))?;
+    }
+    for path in READ_ONLY {
         unless_missing(bind_read_only(Path::new(path)))
             .step_with(|| format!("making {path} read-only"))?;
     }
@@ -147,6 +149,20 @@ fn bind_read_only(path: &Path) -> io::Result<()> {
     fs::symlink_metadata(path)?;
     let tree = mapped_tree(path, IdMap::HOST, ATTR_RDONLY, false).map_err(SetupError::into_io)?;
     move_mount(tree.as_fd(), "", CWD, path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
+    Ok(())
+}
+
+/// Makes a directory read-only, but not the volumes and files that are mounted in it. A missing one is created first, so
+/// that the job cannot create it.
+fn protect_directory(path: &Path) -> io::Result<()> {
+    // If this fails, the job cannot have a directory there either.
+    if fs::create_dir_all(path).is_err() {
+        return Ok(());
+    }
+    let path = fs::canonicalize(path)?;
+    let tree = mapped_tree(&path, IdMap::HOST, 0, true).map_err(SetupError::into_io)?;
+    sys::set_mount_attributes(tree.as_fd(), ATTR_RDONLY, None, false)?;
+    move_mount(tree.as_fd(), "", CWD, &path, MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH)?;
     Ok(())
 }
 

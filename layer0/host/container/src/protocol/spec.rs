@@ -78,7 +78,7 @@ pub struct JobSpec {
     /// Paths hidden from the job, beyond the built-in list.
     #[serde(default)]
     pub masked_paths: Vec<String>,
-    /// Paths made read-only, beyond the built-in list.
+    /// Directories made read-only, beyond the built-in list. Missing ones are created.
     #[serde(default)]
     pub readonly_paths: Vec<String>,
     /// Mount the job's own cgroups writable.

@@ -32,7 +32,7 @@ pub use findings::Finding;
 use findings::Findings;
 pub use input::{Domain, Facts, Options};
 pub use managed::Offer;
-pub use names::{anonymous_volume, app_name};
+pub use names::{anonymous_volume, app_name, is_anonymous};
 
 /// The most services of a project: a group has no more members.
 const MAX_SERVICES: usize = 100;

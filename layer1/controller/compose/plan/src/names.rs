@@ -58,7 +58,8 @@ pub fn anonymous_volume(service: &str, path: &str) -> String {
     format!("{ANONYMOUS}{}", volume_stem(&format!("{service}/{}", path.trim_matches('/'))))
 }
 
-pub(crate) fn is_anonymous(volume: &str) -> bool {
+/// Whether [`anonymous_volume`] has created the name.
+pub fn is_anonymous(volume: &str) -> bool {
     volume.starts_with(ANONYMOUS)
 }
 

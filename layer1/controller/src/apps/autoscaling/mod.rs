@@ -102,10 +102,13 @@ pub(crate) async fn check(
             "{name} has no port, so it gets no requests: it cannot sleep, and can be autoscaled only by CPU"
         )));
     }
-    match policy.autoscale.and_then(|_| autoscaling_obstacle(definition)) {
-        Some(obstacle) => Err(Error::invalid(format!("cannot autoscale {name}: {obstacle}"))),
-        None => Ok(()),
+    let Some(autoscale) = policy.autoscale else { return Ok(()) };
+    if let Some(obstacle) = autoscaling_obstacle(definition) {
+        return Err(Error::invalid(format!("cannot autoscale {name}: {obstacle}")));
     }
+    let before = store::desired::of_app(change.tx(), app).await?.0.processes;
+    let after = [(name.to_owned(), autoscale.max)].into();
+    super::volumes::second_job::check_scale(change.tx(), app, &release, &before, &after).await
 }
 
 fn uses_requests(policy: &ScalingPolicy) -> bool {
@@ -116,8 +119,10 @@ fn autoscaling_obstacle(definition: &ProcessType) -> Option<&'static str> {
     if definition.omni {
         return Some("it runs on every host");
     }
-    let has_volumes = definition.per_job_volumes().next().is_some();
-    has_volumes.then_some("each new job would get an empty volume of its own. Use a shared volume")
+    definition.volumes.iter().any(controller_api::VolumeReq::is_undecided).then_some(
+        "each new job would get an empty volume of its own. Share the volume with `flynn volume add TYPE:PATH`, or choose \
+         one for each job with `flynn volume add --per-job TYPE:PATH`",
+    )
 }
 
 fn rules(policy: &ScalingPolicy) -> Policy {

@@ -18,7 +18,7 @@ use serde_json::Value;
 
 use crate::apps::autoscaling::changes;
 use crate::apps::protection::scaling as protection;
-use crate::apps::{fields, formations, release_authorization, release_lookup, sizes};
+use crate::apps::{fields, formations, release_authorization, release_lookup, sizes, volumes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -121,6 +121,15 @@ pub(crate) async fn submit(
             None => protection::counts(change.tx(), &locked, id.as_str()).await?,
         };
         protection::check_scale(change.tx(), hosts, &locked, &before, &request).await?;
+    }
+    if let Some(after) =
+        request.wanted_processes().filter(|counts| counts.values().any(|count| *count > 1))
+    {
+        let before = match &deployment {
+            Some(deployment) => store::deployments::desired_counts(deployment).processes,
+            None => store::desired::of_app(change.tx(), &locked).await?.0.processes,
+        };
+        volumes::second_job::check_scale(change.tx(), &locked, release, &before, after).await?;
     }
     if starts && deployment.is_none() {
         sizes::active_formations(change.tx(), app, Some(id.as_str())).await?;

@@ -249,6 +249,7 @@ impl JobSpec {
         let built = JobBuilder::new(&self.app, &self.release, &self.artifacts)
             .and_then(|builder| builder.one_off_job(id, &self.request, attached));
         let mut job = built.map_err(|error| Error::invalid(error.to_string()))?;
+        job.config.read_only_paths = shared_volumes::read_only_paths(self);
         write_only::fill(&mut job.config.env, &self.values)
             .map_err(|error| Error::invalid(error.to_string()))?;
         Ok(job)

@@ -1,6 +1,6 @@
 //! Gives one-off jobs the shared volumes of their app.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::{Partition, VolumeReq};
 use host_api::VolumeBinding;
@@ -56,11 +56,9 @@ pub(crate) async fn bindings_on(
 
 /// A job that runs the app's own image gets the shared volumes of the process type that it names, or if that has
 /// none, those of all types. At a path with different volumes, `web` takes precedence, and then the order of names.
-fn one_off_requests(JobSpec { app, release, request, .. }: &JobSpec) -> Requests<'_> {
-    let is_of_app = release_lookup::belongs_to(release, app)
-        && request.artifacts.is_empty()
-        && matches!(request.partition, None | Some(Partition::User));
-    let mut all: Requests<'_> = release.shared_volumes().filter(|_| is_of_app).collect();
+fn one_off_requests(spec: &JobSpec) -> Requests<'_> {
+    let JobSpec { release, request, .. } = spec;
+    let mut all: Requests<'_> = release.shared_volumes().filter(|_| runs_own_image(spec)).collect();
     let mut named = [&request.mounts_from, &request.process_type].into_iter();
     if let Some(named) = named.find(|named| all.iter().any(|(kind, _)| kind == named)) {
         all.retain(|(kind, _)| kind == named);
@@ -74,6 +72,22 @@ fn one_off_requests(JobSpec { app, release, request, .. }: &JobSpec) -> Requests
         }
     }
     by_path.into_values().collect()
+}
+
+/// The paths of the volumes that a one-off job does not get, although no user has chosen that. What it wrote there
+/// would be lost with it.
+pub(super) fn read_only_paths(spec: &JobSpec) -> Vec<String> {
+    if spec.app.is_system() || !runs_own_image(spec) {
+        return Vec::new();
+    }
+    let paths: BTreeSet<String> = spec.release.undecided_volumes().map(|name| name.path).collect();
+    paths.into_iter().collect()
+}
+
+fn runs_own_image(JobSpec { app, release, request, .. }: &JobSpec) -> bool {
+    release_lookup::belongs_to(release, app)
+        && request.artifacts.is_empty()
+        && matches!(request.partition, None | Some(Partition::User))
 }
 
 /// The best host for new volumes. It has the tags of the process types, whose jobs will have to run there too.

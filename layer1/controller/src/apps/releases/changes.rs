@@ -69,13 +69,14 @@ pub(crate) async fn volumes(
 ) -> Result<Json<ReleaseChange>> {
     if request == VolumesChange::default() {
         return Err(Error::invalid(
-            "the request names no volume: use add, share, resize or remove",
+            "the request names no volume: use add, per_job, attach, share, resize or remove",
         ));
     }
     // The hosts are queried before the app is locked, because they may be slow.
     let id = store::apps::find_id(&controller.client().await?, &app).await?;
     let mut requested = Release::default();
-    let sizes = request.add.iter().chain(&request.resize);
+    let sizes =
+        request.add.iter().chain(&request.per_job).chain(&request.attach).chain(&request.resize);
     requested.processes.entry(process_type.clone()).or_default().volumes = sizes
         .map(|(path, &size)| controller_api::VolumeReq {
             path: path.clone(),
@@ -89,7 +90,11 @@ pub(crate) async fn volumes(
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let mut edit = Edit::propose(&change, &id).await?;
-    let paths = request.add.keys().chain(request.share.keys()).chain(request.resize.keys());
+    let paths = requested
+        .processes
+        .values()
+        .flat_map(|process| &process.volumes)
+        .map(|volume| &volume.path);
     let paths = Vec::from_iter(paths.chain(&request.remove).cloned());
     let warnings = change_volumes(&mut edit, &process_type, request).map_err(|error| {
         let hint = error.hint.map(|hint| format!("\nhint: {hint}")).unwrap_or_default();
@@ -108,11 +113,12 @@ pub(crate) async fn volumes(
 
 /// Returns warnings. Only the names of new volumes are validated, because releases may have others.
 fn change_volumes(
-    Edit { app, release, .. }: &mut Edit,
+    Edit { app, base, release, .. }: &mut Edit,
     process_type: &str,
-    VolumesChange { add, share, resize, remove }: VolumesChange,
+    VolumesChange { add, per_job, attach, share, resize, remove }: VolumesChange,
 ) -> Result<Vec<String>, VolumeError> {
-    let new = add.values().chain(share.values().map(|shared| &shared.size));
+    let new = add.values().chain(per_job.values()).chain(attach.values());
+    let new = new.chain(share.values().map(|shared| &shared.size));
     for size in new.filter(|size| **size != 0).chain(resize.values()) {
         parse_volume_size(&size.to_string())?;
     }
@@ -125,16 +131,33 @@ fn change_volumes(
         name.remove_from(release);
     }
     for (path, size) in add {
-        let name = VolumeName::parse(&name(path).to_string())?;
-        warnings.extend(separate_volume_warning(release, &name));
-        name.add_to(release, size)?;
+        let (name, is_new) = declare(release, name(path), size)?;
+        // The jobs of system apps cannot share volumes.
+        match (app.is_system(), is_new) {
+            (true, _) => {}
+            (false, true) => name.join(release),
+            (false, false) => name.share(release),
+        }
+    }
+    for (path, size) in per_job {
+        let (name, _) = declare(release, name(path), size)?;
+        if let Some(request) = name.request_in_mut(release) {
+            request.per_job = true;
+        }
+    }
+    for (path, size) in attach {
+        VolumeName::parse(&name(path).to_string())?.add_to(release, size)?;
     }
     for (path, shared) in share {
         controller_api::check_volume_name(&shared.name)?;
         let name = VolumeName::parse(&name(path).to_string())?;
         let mut request = shared_request(&name.path, &shared);
         match name.request_in(release) {
-            Some(known) if known.is_shared() && known.name != shared.name => {
+            Some(known)
+                if known.is_shared()
+                    && known.name != shared.name
+                    && known.name != name.to_string() =>
+            {
                 return Err(VolumeError {
                     message: format!("{name} already mounts the shared volume {}", known.name),
                     hint: Some(format!("unmount it first: flynn volume remove {name}")),
@@ -143,8 +166,13 @@ fn change_volumes(
             Some(known) => request.size = request.size.max(known.size),
             None => name.add_to(release, 0)?,
         }
-        let volumes = release.processes.get_mut(process_type).map(|process| &mut process.volumes);
-        if let Some(known) = volumes.into_iter().flatten().find(|it| it.path == name.path) {
+        // The process types that have joined the volume follow it to its new name.
+        let joined = release.processes.values_mut().flat_map(|process| &mut process.volumes);
+        for other in joined.filter(|other| other.app.is_empty() && other.name == name.to_string()) {
+            other.name.clone_from(&shared.name);
+            other.app.clone_from(&shared.app);
+        }
+        if let Some(known) = name.request_in_mut(release) {
             *known = request;
         }
     }
@@ -159,7 +187,24 @@ fn change_volumes(
         };
         volume.size = size;
     }
+    release.record_removed_volumes(base.volume_names());
     Ok(warnings)
+}
+
+/// Adds a volume, unless the process type has one at the path that is not shared. Returns its name, and whether it is new.
+fn declare(
+    release: &mut Release,
+    name: VolumeName,
+    size: i64,
+) -> Result<(VolumeName, bool), VolumeError> {
+    let name = if name.is_in(release) { name } else { VolumeName::parse(&name.to_string())? };
+    let is_kept = name.request_in(release).is_some_and(|known| {
+        !known.is_shared() && !known.delete_on_stop && [0, known.size].contains(&size)
+    });
+    if !is_kept {
+        name.add_to(release, size)?;
+    }
+    Ok((name, !is_kept))
 }
 
 pub(crate) fn shared_request(
@@ -169,24 +214,6 @@ pub(crate) fn shared_request(
     let controller_api::SharedVolume { name, app, size, read_only } = shared.clone();
     let path = path.to_owned();
     controller_api::VolumeReq { path, size, name, app, read_only, ..Default::default() }
-}
-
-/// The warning for a job's own volume at a path where another process type has a volume.
-fn separate_volume_warning(release: &Release, added: &VolumeName) -> Option<String> {
-    let (other, request) = release.processes.keys().find_map(|process_type| {
-        let other = VolumeName { process_type: process_type.clone(), path: added.path.clone() };
-        let request = other.request_in(release).filter(|it| !it.delete_on_stop)?;
-        Some((other, request))
-    })?;
-    let (first, name) = if request.is_shared() {
-        (String::new(), request.name.as_str())
-    } else {
-        (format!("`flynn volume add --name NAME {other}`, "), "NAME")
-    };
-    Some(format!(
-        "{added} is a separate volume, without the files of {other}. To share those instead, run {first}\
-         `flynn volume remove {added}` and `flynn volume add --name {name} {added}`"
-    ))
 }
 
 /// `part` reads what the request names from a release.

@@ -83,8 +83,10 @@ async fn perform(
         store::kept_builds::delete(change, &id).await?;
         return Ok(BuildDeployment { release: current, ..BuildDeployment::default() });
     }
-    let (base, is_scaled) =
-        (app.release.as_ref().map(|_| &current), is_scaled(change.tx(), app).await?);
+    let base =
+        crate::apps::volumes::declared::with_removed(change.tx(), &current, &artifact).await?;
+    let base = app.release.as_ref().map(|_| &base);
+    let is_scaled = is_scaled(change.tx(), app).await?;
     let (mut planned, strategy) = registry_api::build::plan(app, base, is_scaled, build, &artifact);
     let earlier = match &request.release {
         Some(earlier) => Some(find_earlier(change, app, earlier, &planned.release).await?),

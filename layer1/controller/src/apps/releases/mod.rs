@@ -79,6 +79,9 @@ pub(crate) async fn create(
     if locked.release.is_some() || release.created_at.is_none() {
         variable_names::check(change.tx(), &app, &release, &current).await?;
     }
+    if release.artifacts == current.artifacts {
+        release.record_removed_volumes(current.volume_names());
+    }
     references::forget_overwritten(&mut release, &current);
     variables::uses::forget_overwritten(&change, &app, &release, &current).await?;
     let release = create_in(&mut change, &caller, &app, release, &author).await?;

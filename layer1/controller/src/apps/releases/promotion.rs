@@ -14,7 +14,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use controller_api::{
     App, Deployment, NewJob, ProcessCounts, Promotion, PromotionEvent, Release, Role,
-    free_service_name, missing_volumes_warning, service_name,
+    free_service_name, read_only_volumes_note, service_name,
 };
 use kit_http::sse;
 use tokio::sync::mpsc;
@@ -105,7 +105,9 @@ async fn plan(
         ),
         None => (Release::default(), false),
     };
-    let mut release = build::release(&app, &current, &source, &artifact);
+    let base =
+        crate::apps::volumes::declared::with_removed(change.tx(), &current, &artifact).await?;
+    let mut release = build::release(&app, &base, &source, &artifact);
     super::run_settings::complete(&app, &mut release, &current);
     release.default_restart_after(&current);
     avoid_taken_services(change, caller, &app, &mut release).await?;
@@ -214,7 +216,7 @@ async fn perform(
     }
     if let Some(job) = &plan.command {
         progress.report(PromotionEvent::Command).await;
-        if let Some(warning) = missing_volumes_warning(&plan.release, "the release command") {
+        if let Some(warning) = read_only_volumes_note(&plan.release, "the release command") {
             progress.report(PromotionEvent::Warning(warning)).await;
         }
         let result = command::run(controller, &plan.app, job, progress).await;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use axum::extract::Path;
 use controller_api::{
     ClaimedVolumes, EventType, MAX_SHARED_VOLUMES, META_APP, Release, Volume, VolumeClaim,
-    VolumeReq, VolumeState, VolumeType,
+    VolumeName, VolumeReq, VolumeState, VolumeType,
 };
 use host_api::VolumeInfo;
 use kit_http::{ApiError, ErrorCode, Json};
@@ -140,7 +140,11 @@ async fn reserve(
         owning.shared_volumes().filter(|(_, it)| it.app.is_empty() && *owner != inventory.app);
     let sizes = here.chain(there).filter(|(_, it)| it.name == request.name).map(|(_, it)| it.size);
     let id = VolumeId::random();
+    // With its place, it is also found by releases that have no name there, and after it has been given another.
+    let place = VolumeName::split(&request.name).unwrap_or_else(|| VolumeName::new("", ""));
     let volume = Volume {
+        job_type: place.process_type,
+        path: place.path,
         id: Some(id.clone()),
         name: request.name.clone(),
         app: Some(owner.clone()),

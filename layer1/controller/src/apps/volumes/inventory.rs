@@ -1,6 +1,6 @@
 //! The volumes that an app's jobs can get, and the host to which they tie the jobs.
 
-use controller_api::{Release, Volume, VolumeReq};
+use controller_api::{Release, Volume, VolumeName, VolumeReq};
 use kit_ids::{AppId, HostId};
 use kit_pg::GenericClient;
 
@@ -38,14 +38,26 @@ impl Inventory {
         self.per_job.iter().filter(move |it| it.job_type == process_type && it.path == path)
     }
 
+    /// The volumes at the place of a request for a shared volume that it does not get, and that have no name from a user.
+    pub(super) fn displaced_by(&self, process_type: &str, request: &VolumeReq) -> Vec<Volume> {
+        let place = VolumeName::new(process_type, &request.path).to_string();
+        let shared = self.shared.iter().filter(|volume| {
+            volume.app.as_ref() == Some(&self.app)
+                && volume.name == place
+                && self.find(process_type, request) != Some(*volume)
+        });
+        self.own_at(process_type, &request.path).chain(shared).cloned().collect()
+    }
+
     /// Gives each requested name that has no volume yet to the volume that is at its path, if there is exactly one.
     pub(super) async fn convert(&mut self, change: &Change<'_>, release: &Release) -> Result<()> {
         for (kind, request) in release.shared_volumes().filter(|(_, it)| it.app.is_empty()) {
-            let own: Vec<Volume> = self.own_at(kind, &request.path).cloned().collect();
+            let own = self.displaced_by(kind, request);
             let ([volume], None) = (&own[..], self.find(kind, request)) else { continue };
             let id = volume.id.as_ref().ok_or(Error::NotFound)?;
             store::volumes::shared::set_name(change, id, &request.name).await?;
             self.per_job.retain(|other| other.id != volume.id);
+            self.shared.retain(|other| other.id != volume.id);
             self.shared.push(Volume { name: request.name.clone(), ..volume.clone() });
         }
         Ok(())

@@ -1,12 +1,14 @@
 //! Records of volumes: the scheduler writes those of single jobs, `claim` those of shared volumes, and users decommission them.
 
 pub(crate) mod claim;
+pub(crate) mod declared;
 pub(crate) mod files;
 mod inventory;
 pub(crate) mod moves;
 mod removal;
 pub(crate) mod requests;
 mod returning;
+pub(crate) mod second_job;
 pub(crate) mod sharing;
 pub(crate) mod size;
 

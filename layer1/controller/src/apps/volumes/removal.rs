@@ -37,7 +37,9 @@ pub(crate) async fn remove(
         change.commit().await?;
         return Ok(Json(removed));
     }
-    let app = store::apps::find_id(change.tx(), &app).await?;
+    let owner = store::apps::find(change.tx(), &app).await?;
+    let app = store::apps::id(&owner)?;
+    super::sharing::refuse_mounted(&change, &owner, &name.to_string()).await?;
     crate::apps::protection::data::check_volume_removal(
         change.tx(),
         &app,
@@ -61,7 +63,7 @@ pub(crate) async fn restore(
     let change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
     crate::identity::audit::note("volume", name.to_string());
-    refuse_taken_name(change.tx(), &app, &name.name).await?;
+    refuse_taken_name(change.tx(), &app, &name.to_string()).await?;
     let mut restored = store::volumes::restore(&change, &app, &name).await?;
     if restored.is_empty() {
         let Name { job_type, path, name } = name;
@@ -154,7 +156,7 @@ pub(crate) async fn adopt(
     });
     crate::identity::audit::add_apps(found.iter().flat_map(|it| &it.volume.app));
     let found = found.map(|it| it.volume).or(own).and_then(|it| it.id).ok_or_else(missing)?;
-    refuse_taken_name(change.tx(), &id, &name.name).await?;
+    refuse_taken_name(change.tx(), &id, &name.to_string()).await?;
     let types = std::slice::from_ref(&name.job_type);
     let own = store::volumes::of_types(change.tx(), &id, types).await?;
     if name.name.is_empty() && own.iter().any(|(_, own, _)| *own == name.path) {
@@ -222,11 +224,7 @@ pub(super) async fn refuse_removed(
             it.kept_until.is_some_and(|until| until.0 > chrono::Utc::now())
                 && it.state != Some(VolumeState::Destroyed)
         });
-        let is_meant = |it: &&Volume| match request.is_shared() {
-            true => it.name == request.name,
-            false => it.job_type == kind && it.path == request.path,
-        };
-        if let Some(volume) = kept.iter().find(is_meant) {
+        if let Some(volume) = kept.iter().find(|volume| request.refers_to(kind, volume)) {
             let (owner, label) =
                 (store::apps::find(db, owner.as_str()).await?.name, volume.label());
             return Err(Error::invalid(format!(

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use controller_api::{App, MAX_SHARED_VOLUMES, Release, Role, VolumeReq, check_volume_name};
+use controller_api::{
+    App, MAX_SHARED_VOLUMES, Release, Role, VolumeName, VolumeReq, check_volume_name,
+};
 use kit_http::ApiError;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
@@ -14,8 +16,8 @@ use crate::identity::auth::Caller;
 use crate::store;
 use crate::store::change::Change;
 
-/// Replaces the names of owners by their IDs, and completes requests without a name: older clients drop the fields
-/// that they do not know, and the job would get an empty volume of its own.
+/// Replaces the names of owners by their IDs, and gives requests the current names of their volumes. Without one, the job
+/// would get an empty volume of its own.
 pub(crate) async fn complete(change: &Change<'_>, id: &AppId, release: &mut Release) -> Result<()> {
     if release.processes.values().all(|process| process.volumes.is_empty()) {
         return Ok(());
@@ -39,14 +41,31 @@ pub(crate) async fn complete(change: &Change<'_>, id: &AppId, release: &mut Rele
                     .shared_volumes()
                     .find(|(other, before)| other == kind && before.path == request.path);
                 if let Some((_, before)) = before {
+                    refuse_per_job(kind, request, &current)?;
                     *request = VolumeReq { size: request.size, ..before.clone() };
                 } else if let Some(volume) = request.find_shared(id, kind, &shared) {
+                    refuse_per_job(kind, request, &current)?;
                     request.name.clone_from(&volume.name);
+                    request.per_job = false;
                 }
+            } else if let Some(volume) = request.find_shared(id, kind, &shared) {
+                request.name.clone_from(&volume.name);
             }
         }
     }
     Ok(())
+}
+
+/// Refuses to hide a shared volume's files. The current release has such a request only after a rollback.
+fn refuse_per_job(process_type: &str, request: &VolumeReq, current: &Release) -> Result<()> {
+    let name = VolumeName::new(process_type, &request.path);
+    if !request.per_job || name.request_in(current).is_some_and(|before| before.per_job) {
+        return Ok(());
+    }
+    Err(Error::invalid(format!(
+        "cannot give each job its own volume at {name}: a shared volume is there. Copy what you need with `flynn cp`, and \
+         remove it first: `flynn volume remove {name}`"
+    )))
 }
 
 /// The same for an app that does not exist and for a hidden one.
@@ -84,7 +103,8 @@ pub(crate) async fn accept(
     let mut inventory = Inventory::read(change.tx(), &store::apps::id(app)?).await?;
     inventory.convert(change, release).await?;
     for (kind, request) in added {
-        let hidden: Vec<_> = inventory.own_at(kind, &request.path).collect();
+        refuse_separate(&inventory, kind, request, [release, current])?;
+        let hidden = inventory.displaced_by(kind, request);
         let at = format!("{kind}:{}", request.path);
         let problem = match hidden.len() {
             0 => continue,
@@ -93,14 +113,37 @@ pub(crate) async fn accept(
                  volume first: `flynn volume remove {at}`"
             ),
             count => format!(
-                "{count} jobs have had their own volumes there. Scale {kind} to 1, and abandon the volumes that its \
-                 job does not use (`flynn volume`, `flynn volume decommission ID`)"
+                "{count} jobs have had their own volumes there. Copy their files out with `flynn cp`, scale {kind} to 1, \
+                 copy the files to its job, and abandon the volumes that it does not use (`flynn volume`, \
+                 `flynn volume decommission ID`)"
             ),
         };
         let name = &request.name;
         return Err(Error::invalid(format!("cannot mount the volume {name} at {at}: {problem}")));
     }
     inventory.host_of(release).map(drop)
+}
+
+/// Refuses a new volume at a path where another process type has files that it would not get.
+fn refuse_separate(
+    inventory: &Inventory,
+    process_type: &str,
+    request: &VolumeReq,
+    [release, current]: [&Release; 2],
+) -> Result<()> {
+    let name = VolumeName::new(process_type, &request.path);
+    let is_new = request.name == name.to_string()
+        && !name.is_in(current)
+        && inventory.find(process_type, request).is_none();
+    let other =
+        release.undecided_volumes().find(|other| other.path == name.path && other.is_in(current));
+    match other.filter(|_| is_new) {
+        Some(other) => Err(Error::invalid(format!(
+            "cannot add the volume {name}: it would lack the files of {other}, which is not shared. Share that first with \
+             `flynn volume add {other}`, or give {name} a name to keep them separate"
+        ))),
+        None => Ok(()),
+    }
 }
 
 fn same_volumes(release: &Release, current: &Release) -> bool {
@@ -123,6 +166,8 @@ fn check_form(app: &App, release: &Release) -> Result<()> {
                 Some("a shared volume is on one host, so an omni process type cannot mount it")
             } else if request.delete_on_stop {
                 Some("a shared volume cannot have delete_on_stop")
+            } else if request.per_job {
+                Some("a shared volume cannot have per_job")
             } else if request.size < 0 {
                 Some("the size must not be negative")
             } else if !path

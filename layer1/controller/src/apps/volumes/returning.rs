@@ -24,9 +24,12 @@ pub(crate) async fn request(change: &Change<'_>, app: &AppId, release: &mut Rele
     }
     let inventory = super::inventory::Inventory::read(change.tx(), app).await?;
     for (name, process) in &mut release.processes {
-        if !inventory.shared.is_empty() && returning.contains(name) {
+        if returning.contains(name) {
             let last = store::volumes::shared::last_requested(change.tx(), app, name).await?;
-            let exists = |it: &VolumeReq| it.is_shared() && inventory.find(name, it).is_some();
+            let exists = |request: &VolumeReq| {
+                (request.is_shared() && inventory.find(name, request).is_some())
+                    || (request.per_job && inventory.own_at(name, &request.path).next().is_some())
+            };
             process.volumes.extend(last.into_iter().filter(exists));
         }
     }

@@ -65,14 +65,7 @@ pub(crate) async fn remove(
     name: &str,
 ) -> Result<Vec<Volume>> {
     let id = store::apps::id(owner)?;
-    store::apps::lock(change, &id).await?;
-    let volumes = store::volumes::shared_of(change.tx(), std::slice::from_ref(&id)).await?;
-    let Some(volume) = volumes.iter().find(|it| it.name == name) else { return Ok(Vec::new()) };
-    let mounts = mounts_near(change.tx(), &id).await?;
-    if let Some(mut mount) = mounts.into_iter().find(|mount| mount.is_of(volume)) {
-        name.clone_into(&mut mount.request.name);
-        return mount.refuse(change.tx(), &format!("remove the volume {name}")).await;
-    }
+    refuse_mounted(change, owner, name).await?;
     let name = Name { name: name.to_owned(), ..Name::default() };
     let removed = store::volumes::remove(change, &id, &name).await?;
     for volume in &removed {
@@ -80,6 +73,20 @@ pub(crate) async fn remove(
         change.announce(Some(&id), EventType::Volume, volume_id, Op::Other, volume)?;
     }
     Ok(removed)
+}
+
+/// Refuses to remove the shared volume with this name while a release mounts it.
+pub(super) async fn refuse_mounted(change: &Change<'_>, owner: &App, name: &str) -> Result<()> {
+    let id = store::apps::id(owner)?;
+    store::apps::lock(change, &id).await?;
+    let volumes = store::volumes::shared_of(change.tx(), std::slice::from_ref(&id)).await?;
+    let Some(volume) = volumes.iter().find(|it| it.name == name) else { return Ok(()) };
+    let mounts = mounts_near(change.tx(), &id).await?;
+    let Some(mut mount) = mounts.into_iter().find(|mount| mount.is_of(volume)) else {
+        return Ok(());
+    };
+    name.clone_into(&mut mount.request.name);
+    mount.refuse(change.tx(), &format!("remove the volume {name}")).await
 }
 
 /// Refuses `action` if the app mounts another app's volume, or another app mounts one of its volumes.

@@ -23,6 +23,7 @@ use super::routes::{self, Action};
 use super::source::{self, message};
 use super::{bases, databases, deletion, detached, layers, members};
 use crate::apps::releases::Author;
+use crate::apps::volumes::second_job;
 use crate::apps::{groups, quotas};
 use crate::error::{Error, Result, optional};
 use crate::identity::auth::Caller;
@@ -357,6 +358,13 @@ impl Rehearsal<'_, '_> {
                 }
                 release = created.unwrap_or_default();
             }
+            let replicas = member.state.deployed.as_ref().map_or(0, |it| it.service.replicas);
+            let [before, after] = [difference.jobs_now.max(replicas), difference.jobs]
+                .map(|jobs| BTreeMap::from([(PROCESS_TYPE.to_owned(), jobs)]));
+            let allowed =
+                second_job::check_scale(self.change.tx(), &member.app, &release, &before, &after)
+                    .await;
+            self.check(name, allowed)?;
             if !difference.kept.is_empty() {
                 self.note(name, Kind::Unchanged, difference.kept.clone());
             }

@@ -1,6 +1,6 @@
 //! Queries of shared volumes, and of the releases that mount them.
 
-use controller_api::{Release, Volume, VolumeReq};
+use controller_api::{Release, Volume, VolumeName, VolumeReq};
 use kit_ids::{AppId, ReleaseId, VolumeId};
 use kit_pg::Json as Jsonb;
 
@@ -45,9 +45,9 @@ pub(crate) async fn lock(change: &Change<'_>, app: &AppId) -> Result<()> {
     execute(change.tx(), query, &[&app.as_str()]).await
 }
 
-/// Turns a job's own volume into a shared one.
+/// Turns a job's own volume into a shared one, or replaces the name `TYPE:PATH`.
 pub(crate) async fn set_name(change: &Change<'_>, id: &VolumeId, name: &str) -> Result<()> {
-    let query = "UPDATE volumes SET name = $2 WHERE id = $1::text::uuid AND name = ''";
+    let query = "UPDATE volumes SET name = $2 WHERE id = $1::text::uuid AND name IN ('', job_type || ':' || path)";
     execute(change.tx(), query, &[&id.as_str(), &name]).await
 }
 
@@ -106,6 +106,49 @@ pub(crate) async fn last_requested(
          ORDER BY created_at DESC LIMIT 1";
     let read = |row: &kit_pg::Row| Ok(row.try_get::<_, Jsonb<Vec<VolumeReq>>>(0)?.0);
     Ok(first(db, query, &[&app.as_str(), &process_type], read).await?.unwrap_or_default())
+}
+
+/// The volumes of the app's releases that have served.
+pub(crate) async fn ever_served(db: &impl Db, app: &AppId) -> Result<Vec<VolumeName>> {
+    let query = "SELECT DISTINCT process.key AS type, coalesce(request ->> 'path', '') AS path \
+         FROM formations JOIN releases ON releases.id = formations.release_id, \
+           jsonb_each(releases.processes) AS process, jsonb_path_query(process.value, '$.volumes[*]') AS request \
+         WHERE formations.app_id = $1::text::uuid AND formations.served IS NOT NULL";
+    all(db, query, &[&app.as_str()], volume_name).await
+}
+
+/// The volumes of process types with several jobs for which nobody has chosen between sharing and a volume per job. Each
+/// comes with its app's name, and with whether it is a compose service's anonymous volume.
+pub(crate) async fn undecided_with_several_jobs(
+    db: &impl Db,
+) -> Result<Vec<(String, VolumeName, bool)>> {
+    let query = "SELECT apps.name::text AS app, process.key AS type, coalesce(request ->> 'path', '') AS path, \
+           request ? 'name' AS is_shared \
+         FROM apps JOIN releases ON releases.id = apps.release_id \
+           JOIN formations ON formations.app_id = apps.id AND formations.release_id = apps.release_id, \
+           jsonb_each(releases.processes) AS process, jsonb_path_query(process.value, '$.volumes[*]') AS request \
+         WHERE apps.deleted_at IS NULL AND formations.deleted_at IS NULL AND apps.strategy <> 'sirenia' \
+           AND apps.meta ->> 'flynn-system-app' IS DISTINCT FROM 'true' \
+           AND formations.processes -> process.key > '1'::jsonb AND NOT process.value ? 'omni' \
+           AND NOT request ?| ARRAY['per_job', 'delete_on_stop', 'read_only'] \
+           AND (request ->> 'name' LIKE 'anonymous.%' OR (NOT request ? 'name' AND NOT EXISTS ( \
+             SELECT 1 FROM volumes WHERE volumes.app_id = apps.id AND volumes.name <> '' \
+               AND volumes.job_type = process.key AND volumes.path = request ->> 'path' \
+               AND volumes.decommissioned_at IS NULL AND volumes.state <> 'destroyed')))";
+    let read = |row: &kit_pg::Row| {
+        Ok((rows::text(row, "app")?, volume_name(row)?, row.try_get("is_shared")?))
+    };
+    uncached::all(db, query, &[], read).await
+}
+
+/// Whether a policy may give the process type several jobs.
+pub(crate) async fn autoscales(db: &impl Db, app: &AppId, process_type: &str) -> Result<bool> {
+    let query = "SELECT 1 FROM scaling_policies WHERE app_id = $1::text::uuid AND type = $2 AND max_count > 1";
+    exists(db, query, &[&app.as_str(), &process_type]).await
+}
+
+fn volume_name(row: &kit_pg::Row) -> Result<VolumeName> {
+    Ok(VolumeName { process_type: rows::text(row, "type")?, path: rows::text(row, "path")? })
 }
 
 /// Whether the scheduler would record this volume for the first time, although its release requests a shared one.

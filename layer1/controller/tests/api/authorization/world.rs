@@ -274,7 +274,7 @@ async fn create_app(server: &Server, objects: &mut Objects, certificate: &Value)
     let service = json!({"name": "$service", "create": true, "check": {"type": "tcp"}});
     let web = json!({
         "args": ["web"], "env": {"KEY": "SECRET-$app-process"}, "service": "$service",
-        "ports": [{"port": 8080, "proto": "tcp", "service": service}, {"port": 54, "proto": "udp"}], "volumes": [{"path": "/data"}],
+        "ports": [{"port": 8080, "proto": "tcp", "service": service}, {"port": 54, "proto": "udp"}], "volumes": [{"path": "/data", "per_job": true}],
     });
     for id in ["$old_release", "$release"] {
         let release = json!({

@@ -169,7 +169,7 @@ async fn limits_and_volumes_change_within_the_rights_and_quotas() {
         cluster.settle("shop").await;
     }
     let worker = &cluster.release("shop").await["processes"]["worker"];
-    assert_eq!(worker["volumes"], json!([{"path": "/a", "size": 1 << 25}]));
+    assert_eq!(worker["volumes"], json!([{"path": "/a", "size": 1 << 25, "name": "worker:/a"}]));
     assert_eq!(worker["resources"]["memory"], json!({"request": 1 << 29, "limit": 1 << 29}));
     assert_eq!(worker["resources"]["cpu"]["limit"], 500);
 

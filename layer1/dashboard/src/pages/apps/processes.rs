@@ -36,7 +36,6 @@ pub(super) struct Process {
     pub(super) badge: Badge,
     /// Its limits per job.
     pub(super) size: String,
-    pub(super) has_volumes: bool,
     pub(super) jobs: Vec<JobRow>,
     pub(super) unlisted: usize,
 }
@@ -100,7 +99,6 @@ pub(super) fn list(
                 .zip(cpu)
                 .map(|(memory, cpu)| format!("{memory} and {cpu} CPU per job"))
                 .unwrap_or_default(),
-            has_volumes: process.per_job_volumes().next().is_some(),
             jobs,
             unlisted,
         });
@@ -115,7 +113,6 @@ pub(super) fn list(
             is_sleeping: false,
             badge: Tone::Neutral.badge(jobs.len() + unlisted),
             size: "Builds, scheduled runs and one-off commands".to_owned(),
-            has_volumes: false,
             jobs,
             unlisted,
         });

@@ -61,6 +61,16 @@ impl Row {
         format!("/data/volumes/{}/{action}", ui::segment(&self.name))
     }
 
+    /// Whether it has a name other than `TYPE:PATH`, or belongs to another app. The page cannot change such a volume.
+    pub(super) fn is_named(&self) -> bool {
+        self.is_of_other_app || VolumeName::split(&self.name).is_none()
+    }
+
+    /// The mounts that its name does not show.
+    pub(super) fn other_mounts(&self) -> Vec<&String> {
+        self.mounts.iter().flatten().filter(|at| **at != self.name).collect()
+    }
+
     pub(super) fn size(&self) -> String {
         if self.is_of_other_app {
             "–".to_owned()
@@ -194,11 +204,6 @@ async fn deploy(
     )))
 }
 
-async fn declare(page: &AppPage, name: &VolumeName, size: i64) -> Result<()> {
-    let add = VolumesChange { add: [(name.path.clone(), size)].into(), ..VolumesChange::default() };
-    deploy(page, name, add, "path").await
-}
-
 async fn add(page: AppPage, fields: Fields) -> Result<Done> {
     let name =
         VolumeName::parse(&format!("{}:{}", fields.required("type")?, fields.required("path")?))
@@ -209,8 +214,14 @@ async fn add(page: AppPage, fields: Fields) -> Result<Done> {
         .transpose()
         .map_err(at("size"))?
         .unwrap_or(0);
+    let sizes = [(name.path.clone(), size)].into();
+    let change = if fields.has("per_job") {
+        VolumesChange { per_job: sizes, ..VolumesChange::default() }
+    } else {
+        VolumesChange { add: sizes, ..VolumesChange::default() }
+    };
     steps::run(page, |page| async move {
-        declare(&page, &name, size).await?;
+        deploy(&page, &name, change, "path").await?;
         Ok(Done::notice(format!("The volume {name} was added.")))
     })
     .await
@@ -252,9 +263,17 @@ async fn remove(
     fields.confirm(&page.app.name)?;
     let name = name(&volume)?;
     steps::run(page, |page| async move {
-        if name.is_in(&steps::current_release(&page.api, &page.app.name).await?) {
-            let remove = VolumesChange { remove: vec![name.path.clone()], ..Default::default() };
-            let deployed = deploy(&page, &name, remove, "path").await;
+        let release = steps::current_release(&page.api, &page.app.name).await?;
+        let mounts_it = |at: &VolumeName| {
+            at.request_in(&release).is_some_and(|request| {
+                request.app.is_empty()
+                    && (request.name == volume || (!request.is_shared() && *at == name))
+            })
+        };
+        let mounts: Vec<VolumeName> = release.volume_names().filter(mounts_it).collect();
+        for at in mounts {
+            let remove = VolumesChange { remove: vec![at.path.clone()], ..Default::default() };
+            let deployed = deploy(&page, &at, remove, "path").await;
             deployed.map_err(leaving("The volume and its files were kept."))?;
         }
         page.api.remove_volumes(&page.app.name, &name.process_type, &name.path).await?;
@@ -272,7 +291,9 @@ async fn restore(page: AppPage, Path((_, volume)): Path<(String, String)>) -> Re
         }
         let restored = api.restore_volumes(app, &name.process_type, &name.path).await?;
         let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
-        declare(&page, &name, size).await.map_err(leaving(
+        let attach =
+            VolumesChange { attach: [(name.path.clone(), size)].into(), ..Default::default() };
+        deploy(&page, &name, attach, "path").await.map_err(leaving(
             "The files were restored, but the app does not use them yet. Add the volume again.",
         ))?;
         Ok(Done::notice(format!("The volume {name} was restored.")))

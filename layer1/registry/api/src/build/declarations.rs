@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use controller_api::{
     App, BuildSettings, DeclaredRoute, LimitsChange, META_PREVIEW_OF, Release, ReleaseFile,
-    ResourceKind, Resources, RouteKind, VolumeReq, files,
+    ResourceKind, Resources, RouteKind, VolumeName, VolumeReq, files,
 };
 use kit_oci::Digest;
 
@@ -43,6 +43,8 @@ pub(super) fn volumes(
     applied: &mut Applied,
 ) -> BTreeMap<String, Vec<VolumeReq>> {
     let mut now = BTreeMap::new();
+    let earlier: Vec<VolumeName> = release.volume_names().collect();
+    let mut to_share = Vec::new();
     for (name, process) in &mut release.processes {
         let [old, mut new] = [before, file].map(|settings| {
             let volumes = settings.volumes.get(name).into_iter().flatten();
@@ -55,12 +57,22 @@ pub(super) fn volumes(
         for path in BTreeSet::from_iter(old.keys().chain(new.keys())) {
             let (old, what) = (old.get(path), format!("volume {name}:{path}"));
             let index = process.volumes.iter().position(|volume| volume.path == *path);
-            // The release has the owner's ID, and the file has its name.
-            let owner = old.map(|old| old.app.clone()).unwrap_or_default();
-            let actual = index.map(|at| VolumeReq { app: owner, ..process.volumes[at].clone() });
+            let actual = index.zip(old).map(|(at, old)| as_in_file(&process.volumes[at], old));
             match (applied.decide(&what, old, new.get(path), actual.as_ref()), index) {
-                (Some(Some(volume)), Some(at)) => process.volumes[at] = volume,
-                (Some(Some(volume)), None) => process.volumes.push(volume),
+                (Some(Some(mut volume)), Some(at)) => {
+                    let existing = &process.volumes[at];
+                    // Another size is no choice to share the volume. A shared one inherits its name later.
+                    if volume.is_undecided() && old.is_some_and(VolumeReq::is_undecided) {
+                        volume.per_job = existing.per_job;
+                    } else if volume.is_undecided() && !existing.is_shared() {
+                        to_share.push(VolumeName::new(name, path));
+                    }
+                    process.volumes[at] = volume;
+                }
+                (Some(Some(volume)), None) => {
+                    to_share.extend(volume.is_undecided().then(|| VolumeName::new(name, path)));
+                    process.volumes.push(volume);
+                }
                 (Some(None), Some(at)) => {
                     process.volumes.remove(at);
                     applied.notes.push(format!(
@@ -74,7 +86,22 @@ pub(super) fn volumes(
             now.insert(name.clone(), new.into_values().collect());
         }
     }
+
+    // Existing volumes keep their files, and new ones at the same path get those.
+    to_share.retain(|_| !app.is_system());
+    let (existing, added): (Vec<_>, Vec<_>) =
+        to_share.iter().partition(|name| earlier.contains(name));
+    existing.into_iter().for_each(|name| name.share(release));
+    added.into_iter().for_each(|name| name.join(release));
+    release.record_removed_volumes(earlier);
     now
+}
+
+/// A release's request as the file would state it. The file has the owner's name in place of its ID, and need not name
+/// a shared volume.
+fn as_in_file(request: &VolumeReq, stated: &VolumeReq) -> VolumeReq {
+    let name = if stated.is_undecided() { String::new() } else { request.name.clone() };
+    VolumeReq { app: stated.app.clone(), name, ..request.clone() }
 }
 
 /// The record has digests in place of the contents.
