@@ -21,7 +21,7 @@ use crate::publish::{self, upload};
 use crate::requests::Requests;
 use crate::select::{self, Compiled};
 use crate::{
-    agent, disk, dockerfile, environment, leftovers, memory, runtime, slugignore, source,
+    agent, disk, dockerfile, environment, findings, leftovers, memory, runtime, slugignore, source,
     static_site,
 };
 
@@ -91,9 +91,10 @@ async fn steps(
             return Err(error);
         }
     };
+    let findings = findings::collect(&layout, &info)?;
     let layers = dependencies.finish(&build).await?;
     dependencies.record(&build)?;
-    publish::slug(&build, known, layers, dates, &info).await?;
+    publish::slug(&build, known, layers, dates, &info, &findings).await?;
     if config.reports_published {
         output.published();
     }

@@ -21,6 +21,7 @@ mod environment;
 mod error;
 mod failure;
 mod fetch;
+mod findings;
 mod high_ids;
 mod image;
 mod layout;

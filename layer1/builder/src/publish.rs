@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
+use controller_api::{Finding, META_FINDINGS};
 use kit_artifact::Architecture;
 use kit_units::format_iec_size;
 use slug::SlugInfo;
@@ -26,6 +27,7 @@ pub(crate) async fn slug(
     dependencies: DependencyLayers,
     dates: Dates,
     info: &SlugInfo,
+    findings: &[Finding],
 ) -> Result<(), BuildError> {
     let runtimes = runtime::pack(build, &known).await?;
     runtimes.record(build, &runtime::Reusable::default())?;
@@ -48,6 +50,7 @@ pub(crate) async fn slug(
     let image = Image::new(&config.slug, &config.blobstore_url, layers, info, &runtimes.tools());
     let mut image = image.map_err(|error| BuildError::Store(Box::new(error)))?;
     image.set_dependencies(&dependencies.installs);
+    image.artifact.meta.insert(META_FINDINGS.to_owned(), serde_json::json!(findings).to_string());
     if let Some(defaults) = config.build_env.get(slug::DEFAULTS_VARIABLE) {
         image.artifact.meta.insert(slug::META_DEFAULTS.to_owned(), defaults.clone());
     }

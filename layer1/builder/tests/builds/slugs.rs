@@ -46,7 +46,7 @@ async fn a_source_becomes_a_slug_with_its_process_types() {
     let artifact = fixture.newest_artifact();
     assert_eq!(
         artifact["meta"],
-        json!({"blobstore": "true", "slugbuilder.process_types": "web,worker"})
+        json!({"blobstore": "true", "slugbuilder.findings": "[]", "slugbuilder.process_types": "web,worker"})
     );
     let manifest = artifact["uri"].as_str().unwrap().split_once("/slugs").unwrap().1.to_owned();
     let stored = fixture.fakes.blob(&format!("/slugs{manifest}")).unwrap();
@@ -250,5 +250,19 @@ async fn the_defaults_reach_buildpacks_and_are_stored_with_the_slug() {
     fixture.build(&[("a", "")]).await.ok();
     assert_eq!(fixture.newest_slug()["app/defaults"], "2027-01\n");
     assert_eq!(fixture.newest_artifact()["meta"]["slugbuilder.defaults"], "2027-01");
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn findings_are_published_with_the_slug() {
+    let mut fixture = Fixture::new().await;
+    let finding = r#"{"evidence":"app.py","risk":"temporary-sqlite"}"#;
+    let compile = format!("echo '{finding}' >>$TMPDIR/findings");
+    fixture.built_in_buildpack("10-test", &[DETECT_ALL, ("bin/compile", &compile), RELEASE]);
+    fixture.build(&[("a", "1")]).await.ok();
+    let artifact = fixture.newest_artifact();
+    let published = artifact["meta"]["slugbuilder.findings"].as_str().unwrap();
+    let published: serde_json::Value = serde_json::from_str(published).unwrap();
+    assert_eq!(published, json!([{"risk": "temporary-sqlite", "evidence": "app.py"}]));
     fixture.stop().await;
 }

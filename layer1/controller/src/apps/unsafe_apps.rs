@@ -12,6 +12,7 @@ pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<UnsafeApp>>>
     let mut apps: Vec<UnsafeApp> = Vec::new();
     // Each topic recognizes its own states.
     apps.extend(super::volumes::second_job::unsafe_apps(&db).await?);
+    apps.extend(super::releases::sqlite::unsafe_apps(&db).await?);
     apps.sort_by(|a, b| a.app.cmp(&b.app));
     Ok(Json(apps))
 }

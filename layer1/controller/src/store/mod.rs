@@ -34,6 +34,7 @@ pub(crate) mod backup_schedule;
 pub(crate) mod backup_setups;
 pub(crate) mod backups;
 pub(crate) mod build_contexts;
+pub(crate) mod build_warnings;
 pub(crate) mod builds;
 pub(crate) mod cancellations;
 pub(crate) mod certificate_orders;

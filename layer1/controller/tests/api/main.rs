@@ -82,6 +82,7 @@ mod scaled_deploys;
 mod scheduler;
 mod schedules;
 mod setup;
+mod sqlite;
 mod ssh_keys;
 mod sso;
 mod stages;

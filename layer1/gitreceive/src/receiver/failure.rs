@@ -1,7 +1,8 @@
 //! The cause of a failed push or build, as data.
 
-use controller_api::{FailedJob, Failure, FailureKind, OUT_OF_MEMORY, Release};
+use controller_api::{ConsentRequired, FailedJob, Failure, FailureKind, OUT_OF_MEMORY, Release};
 use host_api::HOST_OUT_OF_MEMORY;
+use kit_http::ClientError;
 
 use super::ReceiveError;
 use super::attached::JobError;
@@ -12,7 +13,8 @@ impl ReceiveError {
     pub(crate) fn failure(&self) -> Option<Box<Failure>> {
         let of_text =
             |kind| Some(Box::new(Failure::new(kind, kit_diagnostics::with_causes(self), "")));
-        if let Self::BuildJob(failure) | Self::CommandExit(failure) = self {
+        if let Self::BuildJob(failure) | Self::CommandExit(failure) | Self::Refused(failure) = self
+        {
             return Some(failure.clone());
         }
         if let Self::ProjectConsent(failure) = self {
@@ -67,6 +69,20 @@ pub(super) fn from_build(error: BuildError) -> ReceiveError {
     ReceiveError::BuildJob(Box::new(failure))
 }
 
+/// The controller refuses a release because of what its build has found. The first sentence states the problem.
+pub(super) fn from_creation(error: ClientError) -> ReceiveError {
+    let refusal = error.api().and_then(|api| {
+        let required = ConsentRequired::from_error(api)?;
+        let text = api.message.strip_suffix(&required.to_string())?;
+        let (problem, fix) = text.split_once(". ")?;
+        Some(required.failure(problem, fix).bounded())
+    });
+    match refusal {
+        Some(failure) => ReceiveError::Refused(Box::new(failure)),
+        None => ReceiveError::CreateRelease(error),
+    }
+}
+
 /// A release command fails for the same reasons as a process, such as a missing database.
 pub(super) fn from_command(error: ReceiveError, release: &Release) -> ReceiveError {
     let ReceiveError::Command(exit @ JobError::Exit { status, tail, .. }) = &error else {
@@ -88,4 +104,24 @@ pub(super) fn from_command(error: ReceiveError, release: &Release) -> ReceiveErr
         failure.summary = format!("{} ({reason})", failure.summary);
     }
     ReceiveError::CommandExit(Box::new(failure))
+}
+
+#[cfg(test)]
+mod tests {
+    use controller_api::Risk;
+
+    use super::*;
+
+    #[test]
+    fn a_refusal_keeps_its_text_and_its_consent() {
+        let risk = Risk::TemporarySqlite;
+        let required = ConsentRequired { app: "shop".to_owned(), risk, subject: String::new() };
+        let sent = required.error("the app uses SQLite (see app.py). Add a volume");
+        let error = from_creation(ClientError::Api {
+            status: sent.status(),
+            error: Box::new(sent.clone()),
+        });
+        assert_eq!(error.to_string(), sent.message);
+        assert_eq!(error.failure().unwrap().consent, Some(required));
+    }
 }

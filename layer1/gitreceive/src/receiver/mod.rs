@@ -146,6 +146,8 @@ pub(crate) enum ReceiveError {
     Manifest(#[source] serde_json::Error),
     #[error("the slug contains the layer {0}, which this app has not uploaded: push again")]
     ForeignLayer(String),
+    #[error("{}. {}", .0.summary, .0.hint)]
+    Refused(Box<Failure>),
     #[error("Error creating release")]
     CreateRelease(#[source] ClientError),
     #[error("Error storing the repository; nothing was deployed")]

@@ -164,7 +164,7 @@ impl Steps<'_> {
                     return Err(ReceiveError::OldController);
                 }
                 Err(error) if step == BuildStep::Create => {
-                    return Err(ReceiveError::CreateRelease(error));
+                    return Err(super::failure::from_creation(error));
                 }
                 Err(error) => return Err(ReceiveError::Deploy(outage::explain(&error))),
             }

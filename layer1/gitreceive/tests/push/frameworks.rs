@@ -144,3 +144,21 @@ async fn the_missing_databases_of_rails_are_named() {
         assert_eq!(Vec::from_iter(named), options, "{output}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sqlite_in_the_image_of_rails_is_reported() {
+    let world = World::start_with(&[("DOCKERBUILDER_IMAGE_ID", DOCKERBUILDER)], |_| {}).await;
+    let work = world.repository("work").await;
+    let databases = "default: &default\n  adapter: sqlite3\n\
+        production:\n  primary:\n    <<: *default\n    database: storage/production.sqlite3";
+    for (directory, volume) in [("/rails", json!("/rails/storage")), ("/other", Value::Null)] {
+        let dockerfile = format!("FROM a\nWORKDIR {directory}");
+        let files = [("config/database.yml", databases), ("Dockerfile", dockerfile.as_str())];
+        push(&world, &work, &[RAILS, &files[..]].concat()).await;
+        let meta = world.controller.state().releases.last().unwrap()["meta"].clone();
+        let findings: Value = serde_json::from_str(meta["git.findings"].as_str().unwrap()).unwrap();
+        assert_eq!(findings[0]["risk"], "temporary-sqlite");
+        assert_eq!(findings[0]["volume"], volume);
+    }
+    world.stop().await;
+}

@@ -88,6 +88,8 @@ async fn perform(
     let base = app.release.as_ref().map(|_| &base);
     let is_scaled = is_scaled(change.tx(), app).await?;
     let (mut planned, strategy) = registry_api::build::plan(app, base, is_scaled, build, &artifact);
+    let notes = super::findings::resolve(change.tx(), app, &artifact, &mut planned.release).await?;
+    planned.notes.extend(notes);
     let earlier = match &request.release {
         Some(earlier) => Some(find_earlier(change, app, earlier, &planned.release).await?),
         None => None,

@@ -7,6 +7,7 @@ pub(crate) mod deploy;
 pub(crate) mod description;
 pub(crate) mod edit;
 pub(crate) mod files;
+mod findings;
 pub(crate) mod from_build;
 pub(crate) mod kept;
 pub(super) mod port;
@@ -15,6 +16,7 @@ pub(crate) mod redeploy;
 pub(crate) mod rollback;
 pub(crate) mod rules;
 mod run_settings;
+pub(crate) mod sqlite;
 pub(crate) mod variable_names;
 
 use axum::extract::Path;

@@ -108,6 +108,7 @@ async fn plan(
     let base =
         crate::apps::volumes::declared::with_removed(change.tx(), &current, &artifact).await?;
     let mut release = build::release(&app, &base, &source, &artifact);
+    super::findings::resolve(change.tx(), &app, &artifact, &mut release).await?;
     super::run_settings::complete(&app, &mut release, &current);
     release.default_restart_after(&current);
     avoid_taken_services(change, caller, &app, &mut release).await?;

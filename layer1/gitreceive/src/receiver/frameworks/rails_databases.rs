@@ -1,12 +1,15 @@
-//! Names the commands that add the databases which a Rails app's `config/database.yml` lists and the app lacks.
+//! Names the commands that add the databases which a Rails app's `config/database.yml` lists and the app lacks, and finds
+//! those that are SQLite files.
 //!
 //! Rails gives `DATABASE_URL` only to the database `primary`. Each other one reads `NAME_DATABASE_URL`, or else connects
 //! with the file's settings, which in a generated file name a database and a user that do not exist.
 
+use controller_api::{Finding, Risk};
 use serde_norway::Value;
 
 use super::Project;
 use crate::receiver::app_json::printable;
+use crate::receiver::method::Method;
 
 const FILE: &str = "config/database.yml";
 const PRIMARY: &str = "primary";
@@ -19,22 +22,10 @@ pub(super) fn warning(project: &Project<'_>, app: &str) -> Vec<String> {
     if is_set("DB_HOST") || is_set("PGHOST") && !is_set("FLYNN_POSTGRES") {
         return Vec::new();
     }
-    let file = serde_norway::from_str::<Value>(&without_erb(&project.read(FILE)));
-    let file = file.unwrap_or_default();
-    let section = &file[project.environment("RAILS_ENV")];
-    let databases = match section.as_mapping() {
-        Some(entries) if setting(section, "adapter").is_none() => {
-            entries.iter().filter_map(|(name, config)| Some((name.as_str()?, config))).collect()
-        }
-        _ => vec![(PRIMARY, section)],
-    };
     let mut lines = Vec::new();
-    for (name, config) in databases {
-        let Some(provider) = provider(config) else { continue };
-        let prefix = format!("{}_DATABASE", printable(name).to_uppercase());
-        if is_set(&format!("{prefix}_URL")) || name == PRIMARY && is_set("DATABASE_URL") {
-            continue;
-        }
+    for (name, config) in without_url(project) {
+        let Some(provider) = provider(&config) else { continue };
+        let prefix = variable_prefix(&name);
         let option = if name == PRIMARY { String::new() } else { format!(" --as {prefix}") };
         lines.push(format!("         flynn -a {app} resource add {provider}{option}"));
     }
@@ -42,6 +33,56 @@ pub(super) fn warning(project: &Project<'_>, app: &str) -> Vec<String> {
         lines.insert(0, format!("-----> WARN: {FILE} lists databases without a URL. To add them:"));
     }
     lines
+}
+
+/// Buildpacks find SQLite themselves. The generated Dockerfile runs the app in `/rails`, and has nothing in its `storage`.
+pub(super) fn sqlite_in_image(project: &Project<'_>) -> Option<Finding> {
+    let Method::Dockerfile(dockerfile) = project.method else { return None };
+    let text = |config: &Value, name: &str| Some(setting(config, name)?.as_str()?.to_owned());
+    let databases = without_url(project);
+    let configs = databases.iter().map(|(_, config)| config);
+    let files: Vec<String> = configs
+        .filter(|config| text(config, "adapter").as_deref() == Some("sqlite3"))
+        .filter(|config| setting(config, "url").is_none())
+        .map(|config| text(config, "database").unwrap_or_default())
+        .filter(|file| file != ":memory:")
+        .collect();
+    if files.is_empty() {
+        return None;
+    }
+
+    let mut finding = Finding::new(Risk::TemporarySqlite, FILE.to_owned());
+    let dockerfile = project.read(dockerfile);
+    let directory = dockerfile.lines().rev().find_map(|line| line.trim().strip_prefix("WORKDIR "));
+    if directory == Some("/rails") && files.iter().all(|file| file.starts_with("storage/")) {
+        finding.paths = files.iter().map(|file| format!("/rails/{file}")).collect();
+        finding.volume = Some("/rails/storage".to_owned());
+    }
+    Some(finding)
+}
+
+/// The names and settings of the databases for which the app has no variable with a URL.
+fn without_url(project: &Project<'_>) -> Vec<(String, Value)> {
+    let is_set = |name: &str| project.env.contains_key(name);
+    let file = serde_norway::from_str::<Value>(&without_erb(&project.read(FILE)));
+    let file = file.unwrap_or_default();
+    let section = &file[project.environment("RAILS_ENV")];
+    let mut databases: Vec<(&str, &Value)> = match section.as_mapping() {
+        Some(entries) if setting(section, "adapter").is_none() => {
+            entries.iter().filter_map(|(name, config)| Some((name.as_str()?, config))).collect()
+        }
+        _ => vec![(PRIMARY, section)],
+    };
+    databases.retain(|(name, _)| {
+        let has_url = is_set(&format!("{}_URL", variable_prefix(name)))
+            || (*name == PRIMARY && is_set("DATABASE_URL"));
+        !has_url
+    });
+    databases.into_iter().map(|(name, config)| (name.to_owned(), config.clone())).collect()
+}
+
+fn variable_prefix(name: &str) -> String {
+    format!("{}_DATABASE", printable(name).to_uppercase())
 }
 
 /// The provider of a database that needs a server, and whose settings do not locate one.

@@ -1,0 +1,42 @@
+//! What a build has found in an app that could expose or lose something. The build only reports it. The controller
+//! decides whenever an app gets that build, because it knows the app's volumes, routes and consents.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{Artifact, Release, Risk};
+
+/// Metadata of slugs: their findings, as a JSON list.
+pub const META_FINDINGS: &str = "slugbuilder.findings";
+/// Metadata of releases: the same for an image that was built from a repository.
+pub const META_SOURCE_FINDINGS: &str = "git.findings";
+
+/// One risk that a build has found.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    pub risk: Risk,
+    /// Where it was found, such as `better-sqlite3 in package.json`.
+    pub evidence: String,
+    /// The absolute paths at which a job may open the database. Empty if they are unknown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub paths: Vec<String>,
+    /// The path of a volume that would keep the database without hiding any file of the build.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub volume: Option<String>,
+}
+
+impl Finding {
+    pub fn new(risk: Risk, evidence: String) -> Self {
+        Self { risk, evidence, paths: Vec::new(), volume: None }
+    }
+
+    /// The findings of a release and its top artifact. Risks that only a later version knows are left out.
+    pub fn from_build(release: &Release, artifact: &Artifact) -> Vec<Self> {
+        let text = match release.is_slug() {
+            true => artifact.meta.get(META_FINDINGS),
+            false => release.meta.get(META_SOURCE_FINDINGS),
+        };
+        let values: Vec<serde_json::Value> =
+            text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        values.iter().filter_map(|value| Self::deserialize(value).ok()).collect()
+    }
+}

@@ -1,0 +1,23 @@
+//! Acts on what a build has found, when an app gets that build through a push, an unattended build or a promotion.
+
+use controller_api::{App, Artifact, Finding, Release, Risk};
+use kit_pg::GenericClient;
+
+use super::sqlite;
+use crate::error::Result;
+
+/// Makes the new release safe, or refuses it. Returns notes about what was changed.
+pub(super) async fn resolve(
+    db: &impl GenericClient,
+    app: &App,
+    artifact: &Artifact,
+    release: &mut Release,
+) -> Result<Vec<String>> {
+    let mut notes = Vec::new();
+    for finding in Finding::from_build(release, artifact) {
+        if finding.risk == Risk::TemporarySqlite {
+            notes.extend(sqlite::keep(db, app, &finding, release).await?);
+        }
+    }
+    Ok(notes)
+}

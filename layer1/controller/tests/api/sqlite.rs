@@ -1,0 +1,129 @@
+//! The SQLite databases that builds have found.
+
+use controller_api::{
+    BuildResult, BuildStep, ConsentRequired, NewBuildDeployment, Promotion, Release, Risk,
+};
+use kit_http::ClientError;
+use serde_json::{Value, json};
+
+use crate::support::Server;
+
+const KEPT: [&str; 2] = ["web:/var/lib/sqlite flynn-sqlite", "worker:/var/lib/sqlite flynn-sqlite"];
+
+fn finding(path: Option<&str>) -> Value {
+    let volume = path.map(|_| "/var/lib/sqlite");
+    json!({"risk": "temporary-sqlite", "evidence": "app.py", "paths": Vec::from_iter(path), "volume": volume})
+}
+
+/// Creates the release of a slug. One without a finding is like those of version 0.6.0.
+async fn build(server: &Server, app: &str, finding: Option<Value>) -> Result<Release, ClientError> {
+    let mut meta = json!({"slugbuilder.process_types": "web,worker,release"});
+    if let Some(finding) = finding {
+        meta["slugbuilder.findings"] = json!([finding]).to_string().into();
+    }
+    let mut artifacts = Vec::new();
+    for meta in [json!({}), meta] {
+        let uri = format!("http://blobstore.discoverd/{}", kit_ids::ArtifactId::random());
+        let manifest: Value = serde_json::from_str(fixture::MANIFEST).unwrap();
+        let body = json!({"type": "flynn", "uri": uri, "meta": meta, "manifest": manifest,
+            "layer_url_template": "http://blobstore.discoverd/layers/{id}.squashfs"});
+        artifacts.push(server.post("/artifacts", &body.to_string()).await.field("id"));
+    }
+    let build = BuildResult {
+        runner: artifacts[0].parse().ok(),
+        artifact: artifacts[1].parse().ok(),
+        meta: [("slugrunner.stack".to_owned(), "heroku-18".to_owned())].into(),
+        ..BuildResult::default()
+    };
+    let step = Some(BuildStep::Create);
+    let request = NewBuildDeployment { build, step, ..NewBuildDeployment::default() };
+    Ok(server.api().deploy_build(app, &request).await?.release)
+}
+
+async fn make_current(server: &Server, release: &Release) {
+    let app = release.app_id.as_ref().unwrap();
+    let body = json!({"id": release.id}).to_string();
+    server.put(&format!("/apps/{app}/release"), &body).await.ok();
+}
+
+/// Gives the app a release with a volume, as `flynn volume add` does.
+async fn add_volume(server: &Server, release: &Release, path: &str) {
+    let mut new = json!(Release { id: None, ..release.clone() });
+    new["processes"]["web"]["volumes"] = json!([{ "path": path, "name": "own" }]);
+    let created = server.post("/releases", &new.to_string()).await.ok();
+    make_current(server, &serde_json::from_value(created).unwrap()).await;
+}
+
+fn volumes(release: &Release) -> Vec<String> {
+    let shared = release.shared_volumes();
+    shared.map(|(name, volume)| format!("{name}:{} {}", volume.path, volume.name)).collect()
+}
+
+#[tokio::test]
+async fn a_database_gets_a_volume_or_its_build_is_refused() {
+    let server = Server::start().await;
+    let api = server.api();
+    for name in ["shop", "live", "notes", "cache"] {
+        server.post("/apps", &json!({ "name": name }).to_string()).await.ok();
+    }
+    let known = || Some(finding(Some("/app/data/db")));
+    let unknown = || Some(finding(None));
+
+    let release = build(&server, "shop", known()).await.unwrap();
+    assert_eq!(volumes(&release), KEPT);
+    make_current(&server, &release).await;
+    assert_eq!(volumes(&build(&server, "shop", known()).await.unwrap()), KEPT);
+    let promotion = Promotion { from: "shop".to_owned(), release: String::new() };
+    drop(api.promote("live", &promotion).await.unwrap());
+    assert_eq!(volumes(&api.app_releases("live").await.unwrap()[0]), KEPT);
+
+    // The volume that was added for another path does not hold this database.
+    let error = build(&server, "shop", unknown()).await.unwrap_err();
+    let refusal = error.api().unwrap();
+    assert_eq!(ConsentRequired::from_error(refusal).unwrap().risk, Risk::TemporarySqlite);
+    assert!(refusal.message.contains("`flynn -a shop volume add web:/data`"), "{error}");
+
+    add_volume(&server, &build(&server, "notes", None).await.unwrap(), "/app/data").await;
+    for finding in [known(), unknown()] {
+        assert_eq!(
+            volumes(&build(&server, "notes", finding).await.unwrap()),
+            ["web:/app/data own"]
+        );
+    }
+
+    for app in ["cache", "shop"] {
+        api.add_consent(app, Risk::TemporarySqlite, "").await.unwrap();
+    }
+    for finding in [known(), unknown()] {
+        assert!(volumes(&build(&server, "cache", finding).await.unwrap()).is_empty());
+    }
+    assert_eq!(volumes(&build(&server, "shop", known()).await.unwrap()), KEPT);
+}
+
+#[tokio::test]
+async fn an_app_whose_build_has_only_warned_is_unsafe() {
+    let server = Server::start().await;
+    let api = server.api();
+    for name in ["warned", "quiet", "fixed", "accepted"] {
+        let app = server.post("/apps", &json!({ "name": name }).to_string()).await.field("id");
+        let release = build(&server, name, None).await.unwrap();
+        make_current(&server, &release).await;
+        let id = release.id.as_ref().unwrap();
+        let end = if name == "quiet" { "" } else { "deployment and restart loses its data." };
+        let insert = format!(
+            "WITH build AS (INSERT INTO builds \
+               (app_id, key_app_id, number, state, kind, source, requester, release_id, finished_at) \
+               VALUES ('{app}', '{app}', 1, 'succeeded', 'push', '', '{{}}', '{id}', now()) RETURNING id) \
+             INSERT INTO build_output SELECT id, piece.* FROM build, \
+               (VALUES (1, 'This app uses SQLite (see app.py) without a volume, so each '), (2, '{end}')) AS piece"
+        );
+        server.sql(&insert).await;
+        if name == "fixed" {
+            add_volume(&server, &release, "/data").await;
+        }
+    }
+    api.add_consent("accepted", Risk::TemporarySqlite, "").await.unwrap();
+
+    let listed = api.unsafe_apps().await.unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|found| found.app.as_str())), ["warned"]);
+}
