@@ -1,7 +1,7 @@
 //! The steps of a build, in order.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use slug::{Procfile, RuntimeRequest, SlugInfo};
 
@@ -84,14 +84,15 @@ async fn steps(
     // Nothing is fetched over ssh from here on.
     drop(agent);
     kill_build_code(&build).await?;
-    let info = match compiled.and_then(|compiled| process_types(&build, &compiled, &sources)) {
-        Ok(info) => info,
-        Err(error) => {
-            save_failed_build(&build, known, &dependencies, base, downloads).await;
-            return Err(error);
-        }
-    };
-    let findings = findings::collect(&layout, &info)?;
+    let (info, static_roots) =
+        match compiled.and_then(|compiled| process_types(&build, &compiled, &sources)) {
+            Ok(found) => found,
+            Err(error) => {
+                save_failed_build(&build, known, &dependencies, base, downloads).await;
+                return Err(error);
+            }
+        };
+    let findings = findings::collect(&layout, &info, &static_roots)?;
     let layers = dependencies.finish(&build).await?;
     dependencies.record(&build)?;
     publish::slug(&build, known, layers, dates, &info, &findings).await?;
@@ -152,11 +153,12 @@ fn ignore(build: &Build<'_>) -> Result<(), BuildError> {
     Ok(())
 }
 
+/// Also returns the directories that the file server publishes.
 fn process_types(
     build: &Build<'_>,
     compiled: &Compiled,
     sources: &FileNames,
-) -> Result<SlugInfo, BuildError> {
+) -> Result<(SlugInfo, Vec<PathBuf>), BuildError> {
     build.output.title("Discovering process types");
     let procfile = build.layout.app_text("Procfile")?.map(|text| Procfile::parse(&text));
     if let Some(procfile) = &procfile {
@@ -188,7 +190,7 @@ fn process_types(
     }
     let roots = static_site::check(build, &info)?;
     built_files::record(build.layout, &roots, sources)?;
-    Ok(info)
+    Ok((info, roots))
 }
 
 /// Saves the cache and runtimes of a failed build to speed up the next one. Best effort.

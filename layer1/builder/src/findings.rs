@@ -3,11 +3,13 @@
 
 use std::fs;
 use std::io::{self, Read as _};
+use std::path::PathBuf;
 
 use controller_api::{Finding, Risk};
 use rustix::fs::{Mode, OFlags};
 use slug::SlugInfo;
 
+use crate::access_settings;
 use crate::error::BuildError;
 use crate::layout::Layout;
 
@@ -15,12 +17,18 @@ const FILE: &str = "findings";
 /// In bytes. A longer file is cut off, and is therefore invalid.
 const MAX_LENGTH: u64 = 32 << 10;
 
-pub(crate) fn collect(layout: &Layout, info: &SlugInfo) -> Result<Vec<Finding>, BuildError> {
+pub(crate) fn collect(
+    layout: &Layout,
+    info: &SlugInfo,
+    static_roots: &[PathBuf],
+) -> Result<Vec<Finding>, BuildError> {
     let mut findings = read(layout).map_err(BuildError::io("cannot read the build's findings"))?;
     // A static site has used its database only during the build.
     if info.static_types() == info.process_types() {
         findings.retain(|finding| finding.risk != Risk::TemporarySqlite);
     }
+    let setting = access_settings::find(layout, info, static_roots);
+    findings.extend(setting.map(|setting| Finding::new(Risk::PublicSite, setting)));
     Ok(findings)
 }
 

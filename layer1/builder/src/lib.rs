@@ -3,6 +3,7 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+mod access_settings;
 mod agent;
 mod architecture;
 mod build;
@@ -23,6 +24,7 @@ mod failure;
 mod fetch;
 mod findings;
 mod high_ids;
+mod htaccess;
 mod image;
 mod layout;
 mod leftovers;

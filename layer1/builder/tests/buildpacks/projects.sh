@@ -361,8 +361,18 @@ test_htaccess_is_followed_or_named() {
   put public/.htaccess 'RewriteCond %{HTTPS} off'
   contains "$(value 03-php check_htaccess)" 'A redirect to HTTPS in public/.htaccess would loop'
   put Procfile 'web: heroku-php-nginx public/'
-  contains "$(value 03-php check_htaccess)" 'Ignoring public/data/.htaccess, so the files that it protects are public'
-  contains "$("$packs/20-static/bin/compile" "$app" 2>&1)" 'Ignoring public/data/.htaccess'
+  contains "$(value 03-php check_htaccess)" 'Ignoring public/data/.htaccess, because only heroku-php-apache2 reads it'
+}
+
+test_only_a_variable_turns_on_the_debug_pages_of_php_frameworks() {
+  debug() { value 03-php 'php_path= php_ini_path= php_libraries=; install_servers'; env -i "$@" bash -c '. .profile.d/php.sh; echo "$APP_DEBUG"'; }
+  same "$(debug)" ''
+  for file in artisan bin/console; do
+    put "$file" ''
+    same "$(debug)" 0
+    same "$(debug APP_DEBUG=true)" true
+    rm "$file"
+  done
 }
 
 test_an_empty_composer_json_is_described() {

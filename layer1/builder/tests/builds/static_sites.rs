@@ -56,6 +56,18 @@ async fn output_directories_and_plain_sites_are_served() {
 }
 
 #[tokio::test]
+async fn an_ignored_access_setting_is_a_finding() {
+    let mut fixture = fixture().await;
+    let settings = ("static.json", r#"{"root": "site", "basic_auth": true}"#);
+    fixture.build(&[settings, ("site/index.html", "")]).await.ok();
+    assert_eq!(
+        fixture.newest_artifact()["meta"]["slugbuilder.findings"],
+        r#"[{"risk":"public-site","evidence":"basic_auth in static.json"}]"#
+    );
+    fixture.stop().await;
+}
+
+#[tokio::test]
 async fn the_slug_lists_the_published_files_that_the_build_created() {
     let mut fixture = Fixture::new().await;
     let compile = r#"cd "$1" && cp -r public dist && touch dist/index-D8b4DHJx.js build.log"#;

@@ -16,6 +16,7 @@ text_enum! {
     Risk {
         TemporarySqlite = "temporary-sqlite",
         PublicSite = "public-site",
+        RepositoryKey = "repository-key",
         InternetAccess = "internet-access",
         SharedDatabaseServer = "shared-database-server",
         IncompleteRestore = "incomplete-restore",
@@ -42,6 +43,7 @@ impl Risk {
         match self {
             Self::TemporarySqlite => "Every deployment and restart deletes the SQLite database",
             Self::PublicSite => "The site is public, although its files ask for a password",
+            Self::RepositoryKey => "Whoever can read the repository can forge sessions",
             Self::InternetAccess => "A service on an internal network can reach the internet",
             Self::SharedDatabaseServer => "Apps on the database server can reach each other's data",
             Self::IncompleteRestore => "A restore leaves out what it cannot create",

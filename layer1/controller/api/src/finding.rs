@@ -35,8 +35,12 @@ impl Finding {
             true => artifact.meta.get(META_FINDINGS),
             false => release.meta.get(META_SOURCE_FINDINGS),
         };
-        let values: Vec<serde_json::Value> =
-            text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        text.map(|text| Self::parse_list(text)).unwrap_or_default()
+    }
+
+    /// Parses the value of [`META_FINDINGS`].
+    pub fn parse_list(text: &str) -> Vec<Self> {
+        let values: Vec<serde_json::Value> = serde_json::from_str(text).unwrap_or_default();
         values.iter().filter_map(|value| Self::deserialize(value).ok()).collect()
     }
 }

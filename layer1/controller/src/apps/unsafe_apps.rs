@@ -13,6 +13,8 @@ pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<UnsafeApp>>>
     // Each topic recognizes its own states.
     apps.extend(super::volumes::second_job::unsafe_apps(&db).await?);
     apps.extend(super::releases::sqlite::unsafe_apps(&db).await?);
+    apps.extend(super::releases::django::unsafe_apps(&db).await?);
+    apps.extend(super::releases::site_access::unsafe_apps(&db).await?);
     apps.sort_by(|a, b| a.app.cmp(&b.app));
     Ok(Json(apps))
 }

@@ -58,6 +58,7 @@ pub(crate) mod due;
 pub(crate) mod egress;
 pub(crate) mod encryption;
 pub(crate) mod events;
+pub(crate) mod findings;
 pub(crate) mod forge_deliveries;
 pub(crate) mod forge_pushes;
 pub(crate) mod forge_statuses;

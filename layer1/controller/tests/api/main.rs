@@ -39,6 +39,7 @@ mod engines;
 mod event_rights;
 mod examples;
 mod exec;
+mod exposed_apps;
 mod first_deploys;
 mod forges;
 mod groups;

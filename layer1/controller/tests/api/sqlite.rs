@@ -16,7 +16,11 @@ fn finding(path: Option<&str>) -> Value {
 }
 
 /// Creates the release of a slug. One without a finding is like those of version 0.6.0.
-async fn build(server: &Server, app: &str, finding: Option<Value>) -> Result<Release, ClientError> {
+pub(crate) async fn build(
+    server: &Server,
+    app: &str,
+    finding: Option<Value>,
+) -> Result<Release, ClientError> {
     let mut meta = json!({"slugbuilder.process_types": "web,worker,release"});
     if let Some(finding) = finding {
         meta["slugbuilder.findings"] = json!([finding]).to_string().into();
@@ -40,7 +44,7 @@ async fn build(server: &Server, app: &str, finding: Option<Value>) -> Result<Rel
     Ok(server.api().deploy_build(app, &request).await?.release)
 }
 
-async fn make_current(server: &Server, release: &Release) {
+pub(crate) async fn make_current(server: &Server, release: &Release) {
     let app = release.app_id.as_ref().unwrap();
     let body = json!({"id": release.id}).to_string();
     server.put(&format!("/apps/{app}/release"), &body).await.ok();

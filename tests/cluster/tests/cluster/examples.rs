@@ -316,6 +316,7 @@ async fn deploy_php(platform: &Platform) -> anyhow::Result<()> {
         ("Procfile", "web: vendor/bin/heroku-php-nginx -C site.conf public/"),
         ("site.conf", "location / { try_files $uri /index.php?$query_string; }"),
     ];
+    example.flynn(platform, &["consent", "add", "public-site"])?;
     let output = example.push_files(platform, &files)?;
     ensure!(output.contains("Ignoring public/private/.htaccess"), "{output}");
     example.until_page(platform, ", Redis, nginx").await?;

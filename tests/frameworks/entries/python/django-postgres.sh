@@ -19,7 +19,6 @@ home_path=/admin/login/
 use_django_login_form
 
 configure() {
-  run_guide_command 'flynn env set SECRET_KEY'
   run_guide_command 'flynn resource add'
 }
 

@@ -17,6 +17,13 @@ prepare_framework() {
   fi
 }
 
+# Prints the part of the profile that turns off the debug pages of Laravel, Symfony and CakePHP. A real variable overrides
+# the files that their generators write, such as .env.
+debug_profile() {
+  if [[ -f artisan || -f bin/console ]]; then echo 'export APP_DEBUG="${APP_DEBUG:-0}"'; fi
+  if [ -f bin/cake.php ]; then echo 'export DEBUG="${DEBUG:-0}"'; fi
+}
+
 document_root() {
   local directory
   for directory in public web; do
@@ -28,7 +35,7 @@ htaccess_files() {
   find "$1" \( -path ./vendor -o -name node_modules -o -name .apt \) -prune -o -name .htaccess -type f -print | sed 's,^\./,,' | sort
 }
 
-# Names the rules that will not apply.
+# Names the rules that will not apply. The builder reports those that restrict access.
 check_htaccess() {
   local command root file
   command=$(web_command .)
@@ -36,7 +43,7 @@ check_htaccess() {
   [[ $command = *\ * && -d $root ]] || root=$(document_root)
   while IFS= read -r file; do
     if [[ -n $command && $command != *heroku-php-apache2* ]]; then
-      warn "Ignoring $file, so the files that it protects are public: only heroku-php-apache2 reads it"
+      warn "Ignoring $file, because only heroku-php-apache2 reads it"
       continue
     fi
     if grep -qiE '^[[:space:]]*RewriteCond[[:space:]]+"?%\{(HTTPS|SERVER_PORT|REQUEST_SCHEME)\}' "$file" && ! grep -qi X-Forwarded-Proto "$file"; then
@@ -65,6 +72,7 @@ install_servers() {
     echo "export PATH=\"$build/.flynn/php:${php_path:+$php_path:}$build/$bin:\$PATH\""
     echo "export PHP_INI_SCAN_DIR=\"$php_ini_path\${PHP_INI_SCAN_DIR:+:\${PHP_INI_SCAN_DIR#:}}\""
     [ -z "$php_libraries" ] || echo "export LD_LIBRARY_PATH=\"$php_libraries\${LD_LIBRARY_PATH:+:\$LD_LIBRARY_PATH}\""
+    debug_profile
   } >.profile.d/php.sh
   [ -z "${FLYNN_EXPORT:-}" ] || cp .profile.d/php.sh "$FLYNN_EXPORT"
   [ -z "$(document_root)" ] || echo "Document root: $(document_root)"

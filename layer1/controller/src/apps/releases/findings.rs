@@ -3,7 +3,7 @@
 use controller_api::{App, Artifact, Finding, Release, Risk};
 use kit_pg::GenericClient;
 
-use super::sqlite;
+use super::{django, site_access, sqlite};
 use crate::error::Result;
 
 /// Makes the new release safe, or refuses it. Returns notes about what was changed.
@@ -17,6 +17,10 @@ pub(super) async fn resolve(
     for finding in Finding::from_build(release, artifact) {
         if finding.risk == Risk::TemporarySqlite {
             notes.extend(sqlite::keep(db, app, &finding, release).await?);
+        } else if finding.risk == Risk::RepositoryKey {
+            notes.extend(django::replace_key(db, app, release).await?);
+        } else if finding.risk == Risk::PublicSite {
+            site_access::check(db, app, &finding).await?;
         }
     }
     Ok(notes)

@@ -5,6 +5,7 @@ pub(crate) mod copied_files;
 pub(crate) mod deletion;
 pub(crate) mod deploy;
 pub(crate) mod description;
+pub(crate) mod django;
 pub(crate) mod edit;
 pub(crate) mod files;
 mod findings;
@@ -16,6 +17,7 @@ pub(crate) mod redeploy;
 pub(crate) mod rollback;
 pub(crate) mod rules;
 mod run_settings;
+pub(crate) mod site_access;
 pub(crate) mod sqlite;
 pub(crate) mod variable_names;
 

@@ -89,7 +89,8 @@ fn is_on_own_volume(finding: &Finding, release: &Release) -> bool {
 /// The apps whose build has warned that they lose their data, and that have got no volume or consent since.
 pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp>> {
     let risk = Risk::TemporarySqlite;
-    let warned = store::build_warnings::running_with(db, WARNING, risk).await?;
+    let mut warned = store::build_warnings::running_with(db, &[WARNING], risk).await?;
+    warned.retain(|app| !app.is_accepted);
     let ids = warned.iter().flat_map(|app| [app.built.as_str(), app.current.as_str()]);
     let releases = store::releases::find_all(db, &Vec::from_iter(ids)).await?;
     let count_volumes =
