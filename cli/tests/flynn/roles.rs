@@ -76,6 +76,7 @@ async fn an_export_uses_only_endpoints_below_the_app() {
         .answer(&format!("GET /artifacts/{D}"), &json!({"id": D}).to_string())
         .answer(&format!("GET /artifacts/{F}"), &artifact.to_string())
         .answer("GET /apps/demo/run-image", "{}")
+        .answer("GET /apps/demo/consents", "[]")
         .answer(&download, "the")
         .answer(&download, "the slug");
     let export = "-a demo export --no-volumes -f e.tar";

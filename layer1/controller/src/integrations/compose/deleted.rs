@@ -117,6 +117,7 @@ async fn keep_deleted(
 async fn save_app(db: &impl GenericClient, member: &Member) -> Result<SavedApp> {
     let Member { id, app, state, .. } = member;
     let mut saved = SavedApp { app: app.clone(), ..SavedApp::default() };
+    saved.consents = store::consents::lasting(db, id).await?;
     // A restore that has not finished still needs its databases, and the release with their former credentials.
     let restoring = state.restoring.as_ref();
     if let Some(release) = restoring.map_or(&app.release, |it| &it.release) {
@@ -252,6 +253,10 @@ async fn restore_app(
     let App { meta, strategy, deploy_timeout, .. } = saved.app.clone();
     let changes = Changes { meta: Some(meta), strategy, deploy_timeout: Some(deploy_timeout) };
     store::apps::update(change, &member.id, &changes).await?;
+    for consent in &saved.consents {
+        store::consents::add(change, &member.id, consent.risk, &consent.subject, &consent.author)
+            .await?;
+    }
     if let Some(release) = &saved.release {
         let mut release =
             write_only::restore(change, &member.app, release, &saved.write_only).await?;

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use controller_api::write_only::Values;
 use controller_api::{
-    App, ComposeSource, DeletedComposeProject, NewSchedule, Release, Resource, Route, ScalingPolicy,
+    App, ComposeSource, Consent, DeletedComposeProject, NewSchedule, Release, Resource, Route,
+    ScalingPolicy,
 };
 use kit_ids::{GroupId, OperationId, ReleaseId, VolumeId};
 use kit_pg::Row;
@@ -47,6 +48,8 @@ pub(crate) struct SavedApp {
     /// Those that are not part of the release.
     pub(crate) schedules: Vec<NewSchedule>,
     pub(crate) policies: BTreeMap<String, ScalingPolicy>,
+    /// Without single-use ones.
+    pub(crate) consents: Vec<Consent>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -77,6 +77,7 @@ async fn a_project_returns_with_its_data_secrets_and_settings() {
     eventually("it is deployed", async || world.env("shop-web").await.contains_key("TOKEN")).await;
     let schedule = json!({"schedule": "@yearly", "command": format!("invoices {url}")});
     world.post("/apps/shop-web/schedules", &schedule.to_string()).await.ok();
+    world.post("/apps/shop-web/consents", r#"{"risk": "public-site"}"#).await.ok();
     let (before, secrets) =
         (world.current("web").await, admin.template_variables("shop").await.unwrap());
     let volume = admin.app_volumes("shop-store").await.unwrap().remove(0).id;
@@ -113,6 +114,7 @@ async fn a_project_returns_with_its_data_secrets_and_settings() {
     assert_eq!(web.processes["web"].volumes[0].app, store.id.unwrap().as_str());
     assert_eq!(admin.app_routes("shop-web").await.unwrap().len(), 1);
     let url = &web.env["DATABASE_URL"];
+    assert_eq!(admin.consents("shop-web").await.unwrap().len(), 1);
     assert_eq!(
         admin.schedules("shop-web").await.unwrap()[0].settings.command,
         format!("invoices {url}")

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use controller_api::{
-    App, Client, ClientError, DeployRefusal as _, Deployment, Release, ReleaseChange, Replacement,
+    App, Client, ClientError, ConsentRequired, DeployRefusal as _, Deployment, Release,
+    ReleaseChange, Replacement,
 };
 use tokio::time::Instant;
 
@@ -89,7 +90,7 @@ pub(super) fn notice(deployment: &Deployment, label: &str) -> Done {
 pub(super) fn refusal(error: ClientError) -> Error {
     if error.is_deploy_in_progress() {
         Error::invalid(IN_PROGRESS)
-    } else if error.is_conflict() {
+    } else if error.is_conflict() && error.api().and_then(ConsentRequired::from_error).is_none() {
         Error::invalid("Another release was deployed in the meantime. Check it, then try again.")
     } else {
         error.into()
