@@ -1,5 +1,6 @@
 //! `flynn route`: lists, adds, updates, checks, moves and removes an app's routes.
 
+mod access;
 mod change;
 mod check;
 pub(crate) mod domain;
@@ -29,7 +30,7 @@ pub(crate) type Args = Listing<Action>;
 #[command(override_usage = "flynn route [list] [--json]\n\
     flynn route add [http] [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--leader] [--no-leader] \
 [--no-drain-backends] [--disable-keep-alives] [--log-requests] [<setting>...] <domain>[/<path>]\n\
-    flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends]\n\
+    flynn route add tcp [-s <service>] [-p <port>] [--leader] [--no-drain-backends] [--public]\n\
     flynn route add udp [-s <service>] [-p <port>] [--leader]\n\
     flynn route update <route> [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--no-sticky] [--leader] \
 [--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] \
@@ -42,7 +43,7 @@ settings for HTTP routes:\n\
     --auto-certificate --no-auto-certificate --https-redirect --no-https-redirect --hsts <duration>\n\
     --response-timeout <duration> --max-body <size> --allow <networks> --add-user <name> --remove-user <name>\n\
     --redirect-to <domain> --no-redirect-to --strip-prefix --no-strip-prefix --rate-limit <rate>\n\
-    --compress --no-compress")]
+    --compress --no-compress --public --other-routes <follow|keep>")]
 pub(crate) enum Action {
     /// Add a route
     Add(Box<change::Add>),

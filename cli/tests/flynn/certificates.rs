@@ -52,7 +52,8 @@ async fn settings_are_changed_one_by_one() {
     assert_eq!(demo.get(&path).await.ok()["settings"], settings);
 
     let done = demo.succeeds(&format!("{update} --add-user ann")).await;
-    let password = done.err.trim().strip_prefix("Password of ann: ").unwrap();
+    let password =
+        done.err.lines().find_map(|line| line.strip_prefix("Password of ann: ")).unwrap();
     assert!(password.len() == 32 && !demo.proxy.changes().concat().contains(password), "{done:?}");
     assert_eq!(demo.get(&path).await.ok()["settings"]["users"][0]["name"], "ann");
 }

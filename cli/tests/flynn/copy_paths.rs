@@ -178,7 +178,7 @@ async fn configure(demo: &Demo) {
     demo.sql(&format!(r#"UPDATE drains SET headers = '{{"x-tenant": "7"}}', ca = '{cert}'"#)).await;
 }
 
-async fn open_pull_request(demo: &Demo, number: u32) {
+pub(crate) async fn open_pull_request(demo: &Demo, number: u32) {
     let commit = "a".repeat(40);
     let now = chrono::Utc::now();
     let request = json!({
@@ -194,7 +194,7 @@ async fn open_pull_request(demo: &Demo, number: u32) {
     eventually("the preview exists", async || demo.get(&path).await.status == 200).await;
 }
 
-async fn migrate_domain(demo: &Demo) {
+pub(crate) async fn migrate_domain(demo: &Demo) {
     demo.post("/apps", r#"{"name": "router", "meta": {"flynn-system-app": "true"}}"#).await.ok();
     for name in ["router", "controller"] {
         let app = text(&demo.get(&format!("/apps/{name}")).await.ok()["id"]);

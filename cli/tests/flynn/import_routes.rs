@@ -79,8 +79,8 @@ async fn a_domain_is_left_out_if_the_archive_lacks_the_passwords_of_a_path() {
     for words in [
         "add demo.example.test/admin/ --add-user ann",
         "add a.test",
-        "add a.test/admin/ --add-user ann",
         "add b.test",
+        "remove b.test/admin/",
     ] {
         demo.succeeds(&format!("-a demo route {words}")).await;
     }

@@ -63,6 +63,7 @@ mod registry;
 mod releases;
 mod restores;
 mod roles;
+mod route_inheritance;
 mod routes;
 mod scaling;
 mod server_settings;

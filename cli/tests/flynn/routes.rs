@@ -169,7 +169,7 @@ async fn every_change_waits_for_the_routers() {
     demo.start_old_router().await;
     for (words, change) in [
         ("add a.test", "saved"),
-        ("add tcp", "saved"),
+        ("add tcp --public", "saved"),
         ("update a.test --add-user ann", "saved"),
         ("remove a.test", "removed"),
     ] {

@@ -251,6 +251,7 @@ fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>) -> Arc<Shared> {
         proxy_protocol: config.proxy_protocol,
         trusted_proxies: config.trusted_proxies.clone(),
         https_port: OnceLock::new(),
+        has_cluster_certificate: config.default_certificate.is_some(),
         clock: deps.clock.clone(),
         started: deps.clock.mono(),
         cgroup: config.cgroup.clone(),

@@ -47,6 +47,8 @@ pub(crate) struct Shared {
     pub(crate) trusted_proxies: Vec<Network>,
     /// The default HTTPS port, known once it is listened on.
     pub(crate) https_port: OnceLock<u16>,
+    /// Whether domains without a certificate of their own are served by HTTPS too.
+    pub(crate) has_cluster_certificate: bool,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) started: Mono,
     /// The directory of the control group with the router's memory limit.

@@ -2,7 +2,9 @@
 
 use controller_api::{HttpSettings, Route, RouteKind};
 
-use super::{domain, key_pair, lookup, managed, moving, rewrite, service, settings, validity};
+use super::{
+    access, domain, key_pair, lookup, managed, moving, rewrite, service, settings, validity,
+};
 use crate::app;
 use crate::connection::{Controller, optional_in_app};
 use crate::context::Context;
@@ -76,6 +78,9 @@ enum NewRoute {
         /// Do not wait for open connections when a backend stops
         #[arg(long)]
         no_drain_backends: bool,
+        /// Open the port to everybody, although the service's domains have a password or an allow list
+        #[arg(long)]
+        public: bool,
     },
     /// Add a UDP route on a dedicated port
     Udp {
@@ -143,7 +148,7 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
             NewRoute::Http(Box::new(add.http))
         }
     };
-    let (route, rewrite) = match new {
+    let (route, flags) = match new {
         NewRoute::Http(new) => {
             let (domain, path) = domain::parse(new.domain.as_deref().unwrap_or_default())?;
             let certificate = new.pair.read(context)?;
@@ -158,16 +163,17 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
                 drain_backends: !new.no_drain_backends,
                 disable_keep_alives: new.disable_keep_alives,
                 log_requests: new.log_requests.then_some(true),
-                settings: new.settings.apply(None, context)?,
+                settings: new.settings.apply(None)?,
                 ..Route::http(domain, &service)
             };
             new.rewrite.apply(&mut route);
-            (route, Some(new.rewrite))
+            (route, Some((new.rewrite, new.settings)))
         }
-        NewRoute::Tcp { service, port, leader, no_drain_backends } => {
+        NewRoute::Tcp { service, port, leader, no_drain_backends, public } => {
             let service = service::choose(&controller, &app, service, context).await?;
             let drain_backends = !no_drain_backends;
-            (Route { leader, drain_backends, ..Route::tcp(port, &service) }, None)
+            let settings = public.then(|| HttpSettings { public, ..HttpSettings::default() });
+            (Route { leader, drain_backends, settings, ..Route::tcp(port, &service) }, None)
         }
         NewRoute::Udp { service, port, leader } => {
             let service = match service {
@@ -180,7 +186,8 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
     if route.kind != RouteKind::Http {
         service::warn_of_port(&controller, &app, &route, context).await?;
     }
-    warn(&route, context)?;
+    warn(&route, route.restricts_access(), context)?;
+    let earlier = access::Snapshot::take(&controller, &app, route.restricts_access()).await?;
     let saved = match controller.create_route(&app, &route).await {
         Ok(saved) => saved,
         Err(error) if error.is_conflict() && route.kind == RouteKind::Http => {
@@ -206,8 +213,13 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
             context.stdout(format!("{id} listening on port {}", saved.port))?
         }
     }
+    if let Some((_, settings)) = &flags {
+        settings.show_password(context)?;
+    }
+    access::report_inherited(&route, &saved, context)?;
+    earlier.report(&controller, &app, &saved, context).await?;
     app::warn_if_preview(&controller, &app, context).await?;
-    if let Some(rewrite) = rewrite {
+    if let Some((rewrite, _)) = flags {
         rewrite.check_saved(&saved)?;
     }
     wait_for_routers(&controller, &app, "the route is saved").await?;
@@ -215,10 +227,9 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
 }
 
 /// Warns about options without effect, and about problems with the certificate.
-fn warn(route: &Route, context: &mut Context<'_>) -> Result<()> {
+fn warn(route: &Route, restricts: bool, context: &mut Context<'_>) -> Result<()> {
     let is_set = |option: &Option<String>| option.as_ref().is_some_and(|text| !text.is_empty());
-    let is_restricted = route.settings.as_ref().is_some_and(HttpSettings::restricts_access);
-    if is_restricted && is_set(&route.redirect_to) {
+    if restricts && is_set(&route.redirect_to) {
         context.stderr("warning: --allow and --add-user do not apply to the redirect")?;
     }
     if is_set(&route.rate_limit) && is_set(&route.redirect_to) {
@@ -241,6 +252,7 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
         (Some(given), _) => {
             route.service = service::choose(&controller, &app, Some(given), context).await?;
         }
+        (None, RouteKind::Tcp) if update.settings.public => {}
         (None, RouteKind::Tcp | RouteKind::Udp) => {
             return Err(Error::verbatim("No service name given"));
         }
@@ -253,8 +265,8 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     if update.log_requests || update.no_log_requests {
         route.log_requests = Some(update.log_requests);
     }
-    if route.kind == RouteKind::Http {
-        let settings = update.settings.apply(route.settings.as_ref(), context)?;
+    if route.kind == RouteKind::Http || update.settings.public || update.settings.restricts() {
+        let settings = update.settings.apply(route.settings.as_ref())?;
         route.settings = settings.or(route.settings.take());
         if update.remove_certificate {
             route.settings.get_or_insert_default().remove_certificate = true;
@@ -262,11 +274,14 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     }
     update.rewrite.apply(route);
     route.certificate = update.pair.read(context)?;
-    warn(route, context)?;
+    warn(route, update.settings.restricts() && route.restricts_access(), context)?;
     if *route == before {
         context.stderr("warning: nothing changes; `flynn help route` lists the options")?;
     }
+    let earlier =
+        access::Snapshot::take(&controller, &app, update.settings.changes_access()).await?;
     let saved = controller.update_route_from(&app, kind, &id, &stored).await?;
+    update.settings.show_password(context)?;
     // An older controller ignores the flag.
     let has_upload = saved.certificate.is_some() && saved.managed_certificate.is_none();
     if update.remove_certificate && has_upload && stored.value.certificate.is_none() {
@@ -278,6 +293,8 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
             context.stdout(format!("{} listening on port {}", update.route, saved.port))?
         }
     }
+    access::report_inherited(&stored.value, &saved, context)?;
+    earlier.report(&controller, &app, &saved, context).await?;
     update.rewrite.check_saved(&saved)?;
     wait_for_routers(&controller, &app, "the route is saved").await?;
     match update.settings.auto_certificate {

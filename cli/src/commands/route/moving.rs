@@ -2,7 +2,7 @@
 
 use controller_api::{Route, RouteKind, RouteMove};
 
-use super::{change, lookup};
+use super::{access, change, lookup};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::request_failed;
@@ -29,8 +29,13 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
 
     let request = RouteMove { app: args.target, service: args.service };
+    let before = controller.route(&app, kind, &id).await?;
+    let earlier =
+        access::Snapshot::take(&controller, &request.app, before.restricts_access()).await?;
     let moved = controller.move_route(&app, &id, &request).await.map_err(request_failed)?;
     context.stdout(format!("Moved {} to {}.", moved.domain, request.app))?;
+    access::report_inherited(&before, &moved, context)?;
+    earlier.report(&controller, &request.app, &moved, context).await?;
     change::wait_for_routers(&controller, &request.app, "the domain is moved").await
 }
 

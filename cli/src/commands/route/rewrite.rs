@@ -93,5 +93,10 @@ pub(super) fn shown(route: &Route) -> String {
     let settings = route.settings.as_ref();
     let password = settings.filter(|it| !it.users.is_empty()).map(|_| "password".to_owned());
     let allow = settings.filter(|it| !it.allow.is_empty()).map(|_| "allow-list".to_owned());
-    [redirect, strip, password, allow, limit].into_iter().flatten().collect::<Vec<_>>().join(",")
+    let public = route.is_public().then(|| "public".to_owned());
+    [redirect, strip, password, allow, public, limit]
+        .into_iter()
+        .flatten()
+        .collect::<Vec<_>>()
+        .join(",")
 }

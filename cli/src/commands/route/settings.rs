@@ -1,13 +1,13 @@
 //! Options of `flynn route add` and `flynn route update` that apply before a request reaches the app.
 
-use controller_api::{BasicUser, HttpSettings, Network, duration};
+use controller_api::{BasicUser, HttpSettings, Network, OtherRoutes, duration};
 use kit_units::parse_binary_size;
 
 use crate::context::Context;
 use crate::error::Error;
 
 /// Redirects, limits and access.
-#[derive(Debug, Default, clap::Args)]
+#[derive(Debug, clap::Args)]
 pub(super) struct Flags {
     /// Request a certificate automatically; an uploaded one is served until it is issued
     #[arg(long, conflicts_with = "no_auto_certificate")]
@@ -40,14 +40,38 @@ pub(super) struct Flags {
     // The aliases keep abbreviations that `--remove-certificate` has made ambiguous.
     #[arg(long, value_name = "name", aliases = ["rem", "remo", "remov", "remove"])]
     remove_user: Option<String>,
+    /// Open the route to everybody, although the app's other routes have a password or an allow list
+    #[arg(long, conflicts_with_all = ["allow", "add_user", "remove_user"])]
+    pub(super) public: bool,
+    /// Whether the app's other routes get the same change of users or networks: follow or keep
+    #[arg(long, value_name = "choice")]
+    other_routes: Option<OtherRoutes>,
+    // The password of the added user.
+    #[arg(skip = hex::encode(rand::random::<[u8; 16]>()))]
+    password: String,
 }
 
 impl Flags {
+    /// Whether the flags say who may use the route.
+    pub(super) fn changes_access(&self) -> bool {
+        self.restricts() || self.other_routes.is_some()
+    }
+
+    /// Whether the flags name users or networks.
+    pub(super) fn restricts(&self) -> bool {
+        self.allow.is_some() || self.add_user.is_some() || self.remove_user.is_some()
+    }
+
+    /// Prints the added user's password, once the route has it.
+    pub(super) fn show_password(&self, context: &mut Context<'_>) -> Result<(), Error> {
+        let Some(name) = &self.add_user else { return Ok(()) };
+        context.stderr(format!("Password of {name}: {}", self.password))
+    }
+
     /// Applies the flags. Returns `None` if nothing changes.
     pub(super) fn apply(
         &self,
         present: Option<&HttpSettings>,
-        context: &mut Context<'_>,
     ) -> Result<Option<HttpSettings>, Error> {
         let before = present.cloned().unwrap_or_default();
         let mut settings = before.clone();
@@ -75,11 +99,15 @@ impl Flags {
             remove_user(&mut settings, name)?;
         }
         if let Some(name) = &self.add_user {
-            let password = hex::encode(rand::random::<[u8; 16]>());
             settings.users.retain(|user| user.name != *name);
-            settings.users.push(BasicUser::new(name, &password, rand::random()));
-            context.stderr(format!("Password of {name}: {password}"))?;
+            settings.users.push(BasicUser::new(name, &self.password, rand::random()));
         }
+        if self.public {
+            settings.allow.clear();
+            settings.users.clear();
+            settings.public = true;
+        }
+        settings.other_routes = self.other_routes;
         Ok((settings != before).then_some(settings))
     }
 }

@@ -341,8 +341,8 @@ pub use logaggregator_api::{
 };
 pub use router_api::{
     AcmeChallenge, BasicUser, Certificate, DomainName, HttpSettings, MAX_FORMER_DOMAINS,
-    ManagedCertificate, Network, PrivateKeyPem, RateLimit, Route, RouteKind, UnsupportedFormat,
-    normal_path,
+    ManagedCertificate, Network, OtherRoutes, PrivateKeyPem, RateLimit, Route, RouteKind,
+    UnsupportedFormat, normal_path,
 };
 
 /// Private items that the tests in `tests/api/unit` use. This is not a stable API.

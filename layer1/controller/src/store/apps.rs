@@ -55,6 +55,14 @@ pub(crate) async fn teams(db: &impl Db) -> Result<Vec<String>> {
     all(db, "SELECT name FROM teams ORDER BY name", &[], |row| rows::text(row, "name")).await
 }
 
+/// The apps with these IDs.
+pub(crate) async fn with_ids(db: &impl Db, ids: &[String]) -> Result<Vec<App>> {
+    let query = format!(
+        "SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL AND id = ANY($1::text[]::uuid[])"
+    );
+    all(db, &query, &[&ids], from_row).await
+}
+
 pub(crate) async fn with_meta(db: &impl Db, key: &str, value: &str) -> Result<Vec<App>> {
     let query =
         format!("SELECT {COLUMNS} FROM apps WHERE deleted_at IS NULL AND meta ->> $1::text = $2");

@@ -91,6 +91,50 @@ pub(crate) async fn of_domain(db: &impl Db, domain: &str) -> Result<Vec<Route>> 
     all(db, &query, &[&domain], from_row).await
 }
 
+/// The condition for a route that may have a password or an allow list. Encrypted settings hide whether they have users.
+const MAY_RESTRICT: &str = "settings ?| array['users', 'allow', '$encrypted']";
+
+/// Whether a route of the app or of the domain may restrict access, including deleted ones.
+pub(crate) async fn may_be_restricted(db: &impl Db, app: &AppId, domain: &str) -> Result<bool> {
+    let query = format!(
+        "SELECT EXISTS (SELECT 1 FROM routes WHERE {MAY_RESTRICT} \
+           AND (parent_ref = $1 OR (type = 'http' AND domain = $2)))"
+    );
+    scalar(db, &query, &[&parent(app), &domain]).await
+}
+
+/// The routes of an app, and those of any app on its domains or on `domain`.
+pub(crate) async fn around(db: &impl Db, app: &AppId, domain: &str) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND (parent_ref = $1 OR (type = 'http' AND (domain = $2 \
+           OR domain IN (SELECT own.domain FROM routes AS own WHERE own.deleted_at IS NULL AND own.parent_ref = $1))))"
+    );
+    all(db, &query, &[&parent(app), &domain], from_row).await
+}
+
+/// Like [`around`], for all apps that may have a restricted route.
+pub(crate) async fn around_restricted(db: &impl Db) -> Result<Vec<Route>> {
+    let query = format!(
+        "WITH own AS (SELECT id, domain FROM routes WHERE deleted_at IS NULL AND parent_ref IN ( \
+           SELECT parent_ref FROM routes WHERE deleted_at IS NULL AND {MAY_RESTRICT})) \
+         {SELECT} WHERE deleted_at IS NULL AND (routes.id IN (SELECT own.id FROM own) \
+           OR (type = 'http' AND domain IN (SELECT own.domain FROM own)))"
+    );
+    uncached::all(db, &query, &[], from_row).await
+}
+
+/// The app's domain for a service that was deleted last, with the paths that were deleted with it. It counts for a day.
+pub(crate) async fn last_removed(db: &impl Db, app: &AppId, service: &str) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE parent_ref = $1 AND (domain, deleted_at) = ( \
+           SELECT gone.domain, gone.deleted_at FROM routes AS gone \
+           WHERE gone.parent_ref = $1 AND gone.service = $2 AND gone.type = 'http' AND gone.path = '/' \
+             AND gone.redirect_to IS NULL AND gone.deleted_at > now() - interval '1 day' \
+           ORDER BY gone.deleted_at DESC LIMIT 1)"
+    );
+    all(db, &query, &[&parent(app), &service], from_row).await
+}
+
 /// The domains of the HTTP routes that forward to each of these services, the oldest first. Wildcards are omitted, so a
 /// routed service may have none.
 pub(crate) async fn domains_of(
@@ -496,7 +540,7 @@ pub(super) async fn announce_services(change: &mut Change<'_>, services: &[Strin
 }
 
 /// Like [`announce_app`], for one route.
-async fn announce_route(change: &mut Change<'_>, id: &RouteId) -> Result<()> {
+pub(crate) async fn announce_route(change: &mut Change<'_>, id: &RouteId) -> Result<()> {
     let query = "UPDATE routes SET updated_at = greatest(clock_timestamp(), updated_at + interval '1 microsecond') \
          WHERE id = $1::text::uuid";
     execute(change.tx(), query, &[&id.as_str()]).await?;

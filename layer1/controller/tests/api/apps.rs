@@ -49,17 +49,18 @@ async fn a_rename_copies_the_default_domain_with_its_protection() {
     let settings = json!({"allow": ["192.0.2.0/24"]});
     let admin = json!({"domain": "shop.d.test", "path": "/admin/", "service": "shop-web", "settings": settings});
     add_route(&server, "shop", admin).await;
+    // It gets the restricted path too.
     add_route(&server, "shop", json!({"domain": "example.test", "service": "shop-web"})).await;
 
     let renamed = server.api().rename_app("shop", "store").await.unwrap();
     assert_eq!((renamed.app.name.as_str(), renamed.old_name.as_str()), ("store", "shop"));
     let added: Vec<_> = renamed.added_routes.iter().map(ToString::to_string).collect();
     assert_eq!(added, ["store.d.test", "store.d.test/admin"]);
-    assert_eq!((renamed.kept_routes.len(), renamed.services), (3, vec!["shop-web".to_owned()]));
+    assert_eq!((renamed.kept_routes.len(), renamed.services), (4, vec!["shop-web".to_owned()]));
     let routes = server.get("/apps/store/routes").await.json();
     let routes = routes.as_array().unwrap();
-    assert!(routes.len() == 5 && routes.iter().all(|route| route["service"] == "shop-web"));
-    assert_eq!(routes.iter().filter(|route| route["settings"] == settings).count(), 2);
+    assert!(routes.len() == 6 && routes.iter().all(|route| route["service"] == "shop-web"));
+    assert_eq!(routes.iter().filter(|route| route["settings"] == settings).count(), 3);
     let error = server.api().app("shop").await.unwrap_err();
     assert_eq!(error.api().unwrap().message, r#"app "shop" not found: it was renamed to "store""#);
 

@@ -154,10 +154,9 @@ async fn a_migration_outlives_its_worker_and_keeps_the_old_domain() {
     it.server.team_app("red", "shop").await;
     it.server.team_app("blue", "blog").await;
     let member = it.server.user("dev", "admin", On::Team("blue")).await;
-    let settings = json!({"allow": ["192.0.2.0/24"]});
+    let settings = json!({"allow": ["192.0.2.0/24"], "other_routes": "keep"});
     let both = issue(&["both.example.com", "both.new.test"]).1;
     for route in [
-        json!({"domain": "shop.example.com", "path": "/admin/", "sticky": true, "settings": settings}),
         json!({"domain": "www.example.com", "redirect_to": "shop.example.com"}),
         json!({"domain": "both.example.com", "certificate": pair(&both)}),
         json!({"domain": "one.example.com", "certificate": pair(&issue(&["one.example.com"]).1)}),
@@ -167,6 +166,7 @@ async fn a_migration_outlives_its_worker_and_keeps_the_old_domain() {
         json!({"domain": "gone.example.com", "path": "/kept/"}),
         // A cluster admin has added it, so it may stay.
         json!({"domain": "new.test"}),
+        json!({"domain": "shop.example.com", "path": "/admin/", "sticky": true, "settings": settings}),
     ] {
         let mut route = route;
         (route["service"], route["drain_backends"]) = (json!("shop-web"), json!(true));

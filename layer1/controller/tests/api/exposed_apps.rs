@@ -27,6 +27,8 @@ async fn set_route(server: &Server, app: &str, is_restricted: bool) {
         json!({"type": "http", "domain": format!("{app}.test"), "service": format!("{app}-web")});
     if is_restricted {
         route["settings"] = json!({"allow": ["192.0.2.0/24"]});
+    } else {
+        route["settings"] = json!({"public": true});
     }
     server.post(&path, &route.to_string()).await.ok();
 }

@@ -113,10 +113,22 @@ async fn restrictions_are_shown_and_changed() {
     }
     assert!(!page.contains("Limit clients") && !page.contains(&user.digest), "{page}");
 
+    admin.post(PAGE, &[("domain", "staff.test"), ("service", "shop-web")]).await;
+    assert!(route().await.restricts_access());
+    admin.post(&format!("{PAGE}/{}/public", route().await.id.unwrap()), &[]).await;
+    assert!(route().await.is_public());
+    admin.post(PAGE, &[("domain", "open.test"), ("service", "shop-web"), ("public", "on")]).await;
+    assert!(route().await.is_public());
+
     post("users/remove", &[("user", "ann")]).await;
     post("restrict", &[("allow", ""), ("rate_limit", "")]).await;
-    let open = route().await;
-    assert!(open.rate_limit.is_none() && !open.settings.unwrap_or_default().restricts_access());
+    let open = site.cluster.api().app_routes("shop").await.unwrap().pop().unwrap();
+    assert!(open.rate_limit.is_none() && !open.restricts_access());
+
+    let refused = post("users", &[("user", "ann")]).await.body;
+    assert!(refused.contains("also concerns open.test, staff.test"), "{refused}");
+    post("users", &[("user", "ann"), ("other_routes", "follow")]).await;
+    assert!(route().await.restricts_access());
 }
 
 #[tokio::test]

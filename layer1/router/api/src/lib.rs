@@ -36,7 +36,7 @@ pub use network::{Network, ParseNetworkError};
 pub use rate_limit::RateLimit;
 pub use refusal::{RouteBodyError, RouteRefusal, TYPE_FIELD, TYPE_MESSAGE};
 pub use route::{ParseRouteKindError, Route, RouteKind, TCP_PORTS, WARNING_HEADER, normal_path};
-pub use settings::{BasicUser, HttpSettings};
+pub use settings::{BasicUser, HttpSettings, OtherRoutes};
 pub use time::zero_time;
 
 /// How many former domains a cluster can keep. Each has variables such as `FORMER_DOMAIN_1`.

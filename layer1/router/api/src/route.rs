@@ -257,6 +257,16 @@ impl Route {
         self.rate_limit.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose()
     }
 
+    /// Whether the route has a password or an allow list.
+    pub fn restricts_access(&self) -> bool {
+        self.settings.as_ref().is_some_and(HttpSettings::restricts_access)
+    }
+
+    /// Whether the route is open on purpose.
+    pub fn is_public(&self) -> bool {
+        self.settings.as_ref().is_some_and(|settings| settings.public) && !self.restricts_access()
+    }
+
     pub fn strips_prefix(&self) -> bool {
         self.strip_prefix == Some(true)
     }

@@ -40,12 +40,44 @@ pub struct HttpSettings {
     /// The largest body of a request in bytes. Requests that do not state a length are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_body: Option<u64>,
-    /// The networks whose clients may use the route; all if it is empty.
+    /// The networks whose clients may use the route; all if it is empty. An update without this member keeps the old
+    /// value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<Network>,
-    /// Who may use the route with a password (basic authentication); everybody if it is empty.
+    /// Who may use the route with a password (basic authentication); everybody if it is empty. An update without this
+    /// member keeps the old value.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<BasicUser>,
+    /// Whether the route is open on purpose. Otherwise a new one inherits `allow` and `users` from the app's other
+    /// routes. An update that sets it removes both.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub public: bool,
+    /// In requests only: what a change of `allow` or `users` does to the other routes that it concerns. Without it, a
+    /// request that needs this choice is refused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_routes: Option<OtherRoutes>,
+}
+
+/// Whether a change of a route's restrictions applies to the routes that do not follow it by themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum OtherRoutes {
+    /// They get the same change.
+    Follow,
+    /// They stay as they are, and open ones become `public`.
+    Keep,
+}
+
+impl std::str::FromStr for OtherRoutes {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "follow" => Ok(Self::Follow),
+            "keep" => Ok(Self::Keep),
+            _ => Err("expected follow or keep"),
+        }
+    }
 }
 
 impl HttpSettings {

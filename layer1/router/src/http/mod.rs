@@ -102,7 +102,10 @@ async fn respond(
         });
     }
     let own_response = redirect::respond(worker, peer, &target, &request)
-        .or_else(|| access::refuse(worker, peer, (&target, restrictions), &mut request))
+        .or_else(|| {
+            let refusal = access::refuse(worker, peer, (&target, restrictions), &mut request)?;
+            Some(redirect::protect_password(worker, peer, &target, &request, refusal))
+        })
         .or_else(|| Some(reply::maintenance(&info, target.maintenance.as_ref()?)))
         .or_else(|| prefix::strip(&target, &mut request, is_upgrade));
     if let Some(mut response) = own_response {

@@ -26,7 +26,7 @@ pub(super) fn respond<B>(
         is_dashboard(route) || find(host, "/").is_some_and(|root| root.certificate.is_some())
     };
     let (host, path) = (request::host(request), request.uri().path());
-    let (name, client_port) = split_port(host);
+    let (_, client_port) = split_port(host);
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let is_https = access::is_https(peer, request.headers());
     let upgrades = || wants_https(target) && has_certificate(target, host);
@@ -36,9 +36,7 @@ pub(super) fn respond<B>(
         if is_https || !upgrades() || (claims_https(request) && !is_dashboard(target)) {
             return None;
         }
-        let path = if path.starts_with('/') { path } else { "/" };
-        let url = format!("https://{name}{}{path}{query}", https_port(worker, peer));
-        return Some(reply::to_https(&url));
+        return Some(to_https(worker, peer, request));
     };
     if tables.has_redirect_loop(worker.index, (port, host, path)) {
         return Some(reply::refused(StatusCode::LOOP_DETECTED, "Loop Detected\n"));
@@ -55,6 +53,40 @@ pub(super) fn respond<B>(
     };
     let scheme = if uses_https { "https" } else { "http" };
     Some(reply::moved(&format!("{scheme}://{domain}{new_port}{new_path}{query}")))
+}
+
+/// Replaces a request for a password over plain HTTP with a redirect to HTTPS, even if that means the cluster's
+/// certificate, unless the route's users have turned the redirect off.
+pub(super) fn protect_password<B>(
+    worker: &Worker,
+    peer: &Peer,
+    target: &Target,
+    request: &Request<B>,
+    refusal: Response<ReplyBody>,
+) -> Response<ReplyBody> {
+    let is_encrypted = access::is_https(peer, request.headers()) || claims_https(request);
+    if refusal.status() != StatusCode::UNAUTHORIZED || is_encrypted {
+        return refusal;
+    }
+
+    let shared = &worker.shared;
+    let port = peer.listener.match_port();
+    let root = shared.tables.find(worker.index, port, request::host(request), "/");
+    let choice = |route: &Target| route.settings.as_ref()?.https_redirect;
+    let is_off = choice(target).or_else(|| choice(root.as_deref()?)) == Some(false);
+    let has_certificate = shared.has_cluster_certificate
+        || root.as_ref().is_some_and(|root| root.certificate.is_some());
+    if is_off || !has_certificate || shared.https_port.get().is_none() {
+        return refusal;
+    }
+    to_https(worker, peer, request)
+}
+
+fn to_https<B>(worker: &Worker, peer: &Peer, request: &Request<B>) -> Response<ReplyBody> {
+    let (name, _) = split_port(request::host(request));
+    let path = Some(request.uri().path()).filter(|path| path.starts_with('/')).unwrap_or("/");
+    let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
+    reply::to_https(&format!("https://{name}{}{path}{query}", https_port(worker, peer)))
 }
 
 /// Whether a proxy, trusted or not, says that the visitor already uses HTTPS. A CDN that connects by HTTP would repeat

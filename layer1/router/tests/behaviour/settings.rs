@@ -95,6 +95,30 @@ async fn behind_a_trusted_proxy_its_clients_count() {
 }
 
 #[tokio::test]
+async fn a_password_is_not_requested_over_plain_http() {
+    let (cert, key) = pair(&["default.x"]);
+    let default = router::KeyPairPem { cert, key: router_api::PrivateKeyPem::new(&key) };
+    let router = Router::start_with(|config| config.default_certificate = Some(default)).await;
+    let backend = Backend::echo().await;
+    let users = vec![BasicUser::new("ann", "secret", [7; 16])];
+    let path = Route { path: "/a/".to_owned(), ..http_route(2, "h.x", "web") };
+    let path = with(HttpSettings { users, ..HttpSettings::default() }, path);
+    router.sources.set_addrs("web", &[backend.addr]);
+    router.serve(&[http_route(1, "h.x", "web"), path.clone()]).await;
+    router.backends(1).await;
+
+    let location = ask(&router, "").await.header("location");
+    assert_eq!(location, Some(format!("https://h.x:{}/a?b", router.https().port())));
+    assert_eq!(get_host(router.http(), "h.x", "/x/../A").await.status, 308);
+    assert_eq!(get_host(router.http(), "h.x", "/").await.status, 200);
+    assert_eq!(ask(&router, "X-Forwarded-Proto: https\r\n").await.status, 401, "a CDN would loop");
+
+    let off = HttpSettings { https_redirect: Some(false), ..HttpSettings::default() };
+    router.sources.set_routes(&[with(off, http_route(1, "h.x", "web")), path]);
+    eventually("no redirect", || async { ask(&router, "").await.status == 401 }).await;
+}
+
+#[tokio::test]
 async fn addresses_and_users_are_admitted_by_the_route() {
     let router = Router::start().await;
     let backend = Backend::echo().await;

@@ -166,7 +166,8 @@ async fn spellings_are_restricted_over_http2_and_in_upgrades() {
         assert_eq!(soon("a response", response).await.unwrap().status(), 401, "{target}");
         let upgrade = "Connection: upgrade\r\nUpgrade: websocket";
         let request = format!("GET {target} HTTP/1.1\r\nHost: h.x\r\n{upgrade}\r\n\r\n");
-        assert_eq!(Connection::open(router.http()).await.ask(&request).await.status, 401);
+        // The password is requested only over HTTPS.
+        assert_eq!(Connection::open(router.http()).await.ask(&request).await.status, 308);
     }
     assert_eq!(get_host(router.http(), "h.x", &"/x".repeat(513)).await.status, 400);
     assert_eq!(backend.connections(), 0);

@@ -6,7 +6,7 @@ use kit_ids::RouteId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::routes::route_path;
+use super::routes::{route_path, with_access_lists};
 use super::{Client, path};
 use crate::{App, Artifact, Release, Route, RouteKind};
 
@@ -57,7 +57,7 @@ impl Client {
         id: &RouteId,
         route: &impl Serialize,
     ) -> Result<Route> {
-        self.http.put_json(&route_path(app, kind, id), route).await
+        self.http.put_json(&route_path(app, kind, id), &with_access_lists(route)).await
     }
 
     pub async fn formation_as<T: DeserializeOwned>(&self, app: &str, release: &str) -> Result<T> {

@@ -43,7 +43,7 @@ impl Client {
     pub async fn update_route(&self, app: &str, route: &Route) -> Result<Route, ClientError> {
         let id = route.id.as_ref().map_or("", |id| id.as_str());
         let url = path(&["apps", app, "routes", route.kind.as_str(), id]);
-        self.http.put_json(&url, route).await
+        self.http.put_json(&url, &with_access_lists(route)).await
     }
 
     /// Moves a domain's route, with the app's routes for its paths, to another app.
@@ -87,4 +87,15 @@ impl Client {
 
 pub(super) fn route_path(app: &str, kind: RouteKind, id: &RouteId) -> String {
     path(&["apps", app, "routes", kind.as_str(), id.as_str()])
+}
+
+/// The body of an update. Settings are serialized without empty lists, but the controller keeps those that are missing.
+pub(super) fn with_access_lists(route: &impl serde::Serialize) -> serde_json::Value {
+    let mut body = serde_json::to_value(route).unwrap_or_default();
+    if let Some(settings) = body.get_mut("settings").and_then(serde_json::Value::as_object_mut) {
+        for name in ["allow", "users"] {
+            settings.entry(name).or_insert_with(|| serde_json::Value::Array(Vec::new()));
+        }
+    }
+    body
 }

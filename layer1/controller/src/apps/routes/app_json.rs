@@ -11,7 +11,7 @@ use controller_api::{
 };
 use kit_ids::AppId;
 
-use super::{insert, label, refuse_orphans, replace};
+use super::{inheritance, insert, label, remove, replace};
 use crate::apps::protection;
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -58,8 +58,7 @@ impl Declared {
         }
         let id = store::apps::id(app)?;
         let mut applied = store::declared_routes::find(change.tx(), &id).await?;
-        let stored = store::routes::of_app(change.tx(), &id).await?;
-        let stored = BTreeMap::from_iter(stored.into_iter().map(|route| (label(&route), route)));
+        let mut stored = store::routes::of_app(change.tx(), &id).await?;
         let wanted = self.resolve(&build.release, &mut build.warnings);
         // A domain sorts before its paths, which are added after it and removed before it.
         let removed = applied.keys().rev().filter(|name| !wanted.contains_key(*name));
@@ -68,15 +67,20 @@ impl Declared {
         let mut changed = Vec::new();
         for (name, route) in steps {
             let (old, new) = (applied.get(&name), route.as_ref().map(|it| it.service.clone()));
-            let actual = stored.get(&name).map(|route| &route.service);
+            let current = stored.iter().rfind(|route| label(route) == name).cloned();
+            let actual = current.as_ref().map(|route| &route.service);
+            let is_guard =
+                current.as_ref().is_some_and(|path| inheritance::is_guard(&stored, path));
             let is_due = old != new.as_ref() && (new.is_some() || actual == old);
             if actual != new.as_ref() && !is_due {
                 build.notes.push(format!(
                     "Leaving the route {name} as it is: it was changed after app.json set it"
                 ));
+            } else if new.is_none() && is_guard {
+                build.notes.push(format!("Leaving the route {name} as it is: it restricts access"));
             } else if actual != new.as_ref() {
                 let savepoint = change.savepoint().await?;
-                match set(controller, change, caller, app, stored.get(&name), route).await {
+                match set(controller, change, caller, app, current.as_ref(), route).await {
                     Ok(verb) => build.notes.push(format!("{verb} the route {name}")),
                     Err(Error::Api(refusal)) => {
                         change.roll_back_to(savepoint).await?;
@@ -89,6 +93,10 @@ impl Declared {
                     Err(error) => return Err(error),
                 }
                 changed.push(name.clone());
+                // A domain is added and removed with its restricted paths.
+                if !name.contains('/') {
+                    stored = store::routes::of_app(change.tx(), &id).await?;
+                }
             }
             match new {
                 Some(service) => applied.insert(name, service),
@@ -157,9 +165,7 @@ async fn set(
         wanted.map(|it| Route { service: it.service, certificate: None, ..stored.clone() });
     protection::routes::check_change(controller.config(), stored, wanted.as_ref())?;
     let Some(wanted) = wanted else {
-        refuse_orphans(change, stored).await?;
-        store::routes::delete(change, &id).await?;
-        change.announce(Some(app), EventType::RouteDeletion, &id, Op::Other, stored)?;
+        remove(change, app, stored).await?;
         return Ok("Removed");
     };
     let route = replace(controller, change, caller, app, stored, wanted).await?;

@@ -1,5 +1,6 @@
 //! How domains relate to each other and to the cluster's domain. All names are in their normal form.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use controller_api::App;
@@ -44,6 +45,13 @@ impl ClusterDomain {
     /// The domain of an app's default route.
     pub(super) fn of_app(&self, name: &str) -> Option<String> {
         Some(format!("{name}.{}", self.current.as_ref()?))
+    }
+
+    /// The domains of an app's default routes, for all of its names and all of the cluster's domains.
+    pub(super) fn default_domains(&self, app: &App) -> BTreeSet<String> {
+        let in_cluster =
+            |cluster: &str| Vec::from_iter(app.names().map(|name| format!("{name}.{cluster}")));
+        self.all().flat_map(in_cluster).collect()
     }
 
     /// Why only cluster admins may give the domain to the app, as the subject of a sentence.

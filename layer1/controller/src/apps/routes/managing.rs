@@ -61,9 +61,6 @@ pub(crate) async fn remove(
     route: &Route,
 ) -> Result<()> {
     caller.require(app, Role::Admin)?;
-    let id = route.id.as_ref().ok_or(Error::NotFound)?;
     store::routes::lock(change).await?;
-    super::refuse_orphans(change, route).await?;
-    store::routes::delete(change, id).await?;
-    change.announce(app.id.as_ref(), EventType::RouteDeletion, id, Op::Other, route)
+    super::remove(change, &store::apps::id(app)?, route).await
 }

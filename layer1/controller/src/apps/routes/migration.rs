@@ -8,7 +8,7 @@ use kit_pg::GenericClient;
 use kit_tls::Leaf;
 
 use super::domains::{ClusterDomain, RESERVED, is_within};
-use super::{is_whole_domain, label, managed};
+use super::{inheritance, is_whole_domain, label, managed};
 use crate::config::CertificateSettings;
 use crate::error::{Error, Result};
 use crate::store;
@@ -90,6 +90,8 @@ pub(crate) async fn add_missing(
             store::certificate_orders::discard_foreign(change, &app, &copy.domain).await?;
         }
         let order = managed::expect(change, orders, &app, &mut copy).await?;
+        // The domain's paths are copied too.
+        inheritance::inherit(change, &app, &mut copy, true).await?;
         let replaces_upload = order == managed::Order::ReplacesUpload;
         let id = store::routes::insert(change, copy, replaces_upload)
             .await?

@@ -6,6 +6,7 @@ pub(crate) mod certificates;
 pub(crate) mod chain;
 pub(crate) mod check;
 mod domains;
+pub(crate) mod inheritance;
 mod limits;
 pub(crate) mod maintenance;
 mod managed;
@@ -30,6 +31,7 @@ use kit_pg::PgError;
 use router_api::{RouteBodyError, RouteRefusal, WARNING_HEADER};
 
 pub(crate) use self::domains::ClusterDomain;
+use self::inheritance::Cause;
 use self::managed::Order;
 pub(crate) use self::rights::{check_default_domain, check_tcp_limit};
 use crate::apps::protection;
@@ -117,6 +119,9 @@ pub(crate) async fn update(
     let stored = store::routes::find_of(change.tx(), &app, kind, &id).await?;
     protection::routes::check_change(controller.config(), &stored, Some(&wanted))?;
     secrets::restore(&caller, &mut wanted, &stored);
+    inheritance::keep_unnamed(&body, &mut wanted, &stored);
+    let choice = inheritance::choice(&wanted);
+    let is_requested = wanted.restricts_access() || stored.restricts_access();
     let is_new_pair = wanted.wanted_certificate().is_some();
     let is_removal = certificates::is_removed(&wanted);
     let route = replace(&controller, &mut change, &caller, &app, &stored, wanted).await?;
@@ -129,6 +134,13 @@ pub(crate) async fn update(
         audit::note("remove_certificate", true);
     }
     change.announce(Some(&app), EventType::Route, &id, Op::Update, &route)?;
+    let is_opened = stored.restricts_access() && !route.restricts_access();
+    if is_requested {
+        let cause = Cause::Updated(&stored, choice);
+        Box::pin(inheritance::spread(&controller, &mut change, &caller, &route, cause)).await?;
+    }
+    // It may have become public.
+    let route = if is_opened { store::routes::find(change.tx(), &id).await? } else { route };
     change.commit().await?;
     let warnings = if is_new_pair { warnings(&route) } else { HeaderMap::new() };
     Ok((warnings, Json(secrets::shown(&caller, route.without_page()))))
@@ -146,12 +158,22 @@ pub(crate) async fn delete(
     store::routes::lock(&change).await?;
     let route = store::routes::find_of(change.tx(), &app, kind, &id).await?;
     protection::routes::check_change(controller.config(), &route, None)?;
-    refuse_orphans(&change, &route).await?;
-    store::routes::delete(&change, &id).await?;
+    remove(&mut change, &app, &route).await?;
     note_in_audit(&route);
-    change.announce(Some(&app), EventType::RouteDeletion, &id, Op::Other, &route)?;
     change.commit().await?;
     Ok(())
+}
+
+/// Deletes a route, and with a domain the paths that only restrict it. The caller holds the lock on routes.
+async fn remove(change: &mut Change<'_>, app: &AppId, route: &Route) -> Result<()> {
+    let guards = inheritance::guards_of(change, route).await?;
+    // The domain comes first, so that routers never serve it without its restricted paths.
+    for removed in std::iter::once(route).chain(&guards) {
+        let id = removed.id.as_ref().ok_or(Error::NotFound)?;
+        store::routes::delete(change, id).await?;
+        change.announce(Some(app), EventType::RouteDeletion, id, Op::Other, removed)?;
+    }
+    refuse_orphans(change, route).await
 }
 
 /// Stores a route that the controller has chosen, without checking the caller's rights.
@@ -183,7 +205,11 @@ async fn commit_new(
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
     let stored = insert(controller, &mut change, caller, app, route).await?;
-    if caller.is_some() {
+    if let Some(caller) = caller {
+        if requested.restricts_access() {
+            let cause = Cause::Added(inheritance::choice(&requested));
+            Box::pin(inheritance::spread(controller, &mut change, caller, &stored, cause)).await?;
+        }
         note_in_audit(&stored);
     }
     change.commit().await.map_err(|error| duplicate(error, &requested))?;
@@ -240,7 +266,12 @@ async fn insert(
         }
     }
     let order = managed::expect(change, orders, app, &mut route).await?;
+    let guards = Box::pin(inheritance::inherit(change, app, &mut route, has_original)).await?;
     let mut stored = store::routes::insert(change, route, order == Order::ReplacesUpload).await?;
+    // The controller copies a domain together with its paths.
+    if caller.is_some() {
+        Box::pin(inheritance::save(change, guards)).await?;
+    }
     usage.check_growth(change).await?;
     let id = stored.id.clone().ok_or(Error::NotFound)?;
     let announced = store::routes::find(change.tx(), &id).await?;
@@ -311,6 +342,9 @@ fn note_in_audit(route: &Route) {
     }
     if let Some(limit) = &route.rate_limit {
         audit::note("rate_limit", limit);
+    }
+    if route.is_public() {
+        audit::note("public", true);
     }
     if let Some(settings) = route.settings.as_ref().filter(|settings| !settings.users.is_empty()) {
         audit::note("users", Vec::from_iter(settings.users.iter().map(|user| &user.name)));
@@ -396,7 +430,20 @@ async fn replace(
         return Err(managed::refusal(orders, &route));
     }
 
+    inheritance::normalize(&mut route);
+    let reaches_other_pages = !is_same_service
+        || (route.kind == RouteKind::Http && route.path != stored.path)
+        || route.strip_prefix != stored.strip_prefix
+        || route.redirect_to != stored.redirect_to;
+    let is_port = route.kind != RouteKind::Http;
+    let mut guards = Vec::new();
+    if reaches_other_pages || (is_port && route.restricts_access() && !stored.restricts_access()) {
+        // It keeps the restrictions that it has, like a copy.
+        guards = Box::pin(inheritance::inherit(change, app, &mut route, !is_port)).await?;
+    }
+
     let updated = store::routes::update(change, &id, route, order == Order::ReplacesUpload).await?;
+    Box::pin(inheritance::save(change, guards)).await?;
     usage.check_growth(change).await?;
     if !certificates::is_removed(&requested) {
         certificates::refuse_loss(stored, &updated)?;

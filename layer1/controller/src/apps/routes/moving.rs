@@ -1,10 +1,11 @@
 //! Moves a domain to another app. Its routes are changed in place, so they keep their certificate, settings and
-//! restrictions, and routers never lack a route for it.
+//! restrictions, and routers never lack a route for it. An open domain inherits the restrictions of its new app.
 
 use axum::extract::Path;
 use controller_api::{App, Release, Role, Route, RouteMove};
 use kit_http::{ApiError, Json};
 
+use super::inheritance::{self, Cause};
 use super::{is_whole_domain, key, label, limits, rights, secrets};
 use crate::apps::services;
 use crate::error::{Error, Result};
@@ -70,7 +71,7 @@ pub(super) async fn transfer(
     caller: &Caller,
     source: &App,
     target: &App,
-    routes: Vec<Route>,
+    mut routes: Vec<Route>,
 ) -> Result<()> {
     let source_id = store::apps::id(source)?;
     let target_id = store::apps::id(target)?;
@@ -79,15 +80,26 @@ pub(super) async fn transfer(
         rights::check_move(controller, change, caller, &source_id, target, &normalized).await?;
     }
 
-    for mut route in routes {
+    routes.sort_by_key(|route| route.path.len());
+    for route in &mut routes {
         route.restricted = !caller.is_cluster_admin();
-        let usage = limits::check(change, Some(caller), &target_id, &route, Some(&route)).await?;
-        store::routes::transfer(change, &route, &target_id).await?;
+        let usage = limits::check(change, Some(caller), &target_id, route, Some(route)).await?;
+        route.parent_ref = store::routes::parent(&target_id);
+        let own = route.settings.clone();
+        let guards = inheritance::inherit(change, &target_id, route, true).await?;
+        if route.settings != own {
+            store::routes::set_restrictions(change, route).await?;
+        }
+        store::routes::transfer(change, route, &target_id).await?;
+        inheritance::save(change, guards).await?;
         usage.check_growth(change).await?;
         // An export of the former team's app may contain the key.
-        if is_whole_domain(&route) && source.team_name() != target.team_name() {
+        if is_whole_domain(route) && source.team_name() != target.team_name() {
             store::certificate_orders::renew(change, &route.domain).await?;
         }
+    }
+    for route in routes.iter().filter(|route| route.restricts_access()) {
+        Box::pin(inheritance::spread(controller, change, caller, route, Cause::Moved)).await?;
     }
     Ok(())
 }

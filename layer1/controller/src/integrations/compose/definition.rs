@@ -39,7 +39,7 @@ pub(crate) struct Start {
     pub(crate) origin: String,
     /// Whether services keep their custom domains and public ports.
     pub(crate) keeps_routes: bool,
-    /// Whether missing HTTP routes are created, without restrictions. False if the caller has restored the routes.
+    /// Whether missing HTTP routes are created. False if the caller has restored the routes.
     pub(crate) adds_http_routes: bool,
     /// The services that are started, or `None` for all. The others stay stopped until the next operation.
     pub(crate) only: Option<BTreeSet<String>>,

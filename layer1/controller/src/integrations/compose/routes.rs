@@ -10,7 +10,7 @@ use kit_pg::GenericClient;
 
 use super::project::{Member, Members};
 use super::release::PROCESS_TYPE;
-use crate::apps::routes::managing;
+use crate::apps::routes::{inheritance, managing};
 use crate::apps::services;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
@@ -64,14 +64,17 @@ pub(crate) async fn changes(
         return Ok(changes);
     }
     for (name, member) in members.iter().filter(|(name, _)| target.touches(name)) {
-        let mut stored = store::routes::of_app(db, &member.id).await?;
+        let all = store::routes::of_app(db, &member.id).await?;
+        let mut stored = all.clone();
         // Later routes inherit the restrictions of the first, so a password that the user has removed does not return.
         let is_first = stored.iter().all(|route| route.kind != RouteKind::Http);
         let password = target.route_password.as_deref().filter(|_| is_first);
+        // With one salt, the routes share the password, and a change of it reaches all of them.
+        let salt: [u8; 16] = rand::random();
         let mut add = |action, mut route: Route| {
             let password = password.filter(|_| route.kind == RouteKind::Http);
             if let Some(password) = password {
-                let users = vec![BasicUser::new(ROUTE_USER, password, rand::random())];
+                let users = vec![BasicUser::new(ROUTE_USER, password, salt)];
                 route.settings = Some(HttpSettings { users, ..HttpSettings::default() });
             }
             let has_password = password.is_some();
@@ -92,6 +95,8 @@ pub(crate) async fn changes(
             }
         }
         let is_own = |it: &Route| it.id.as_ref().is_some_and(|id| member.state.routes.contains(id));
+        // A restricted path stays as long as its domain does, which would otherwise serve it to everybody.
+        stored.retain(|route| !inheritance::is_guard(&all, route));
         stored.into_iter().filter(is_own).for_each(|route| add(Action::Remove, route));
     }
     let added = changes.iter().filter(|it| it.action == Action::Add && it.is_whole_domain());
@@ -222,9 +227,16 @@ impl RouteChange {
         let (app, route) = (&member.app, self.route.clone());
         match self.action {
             Action::Add => {
-                self.route = managing::add(controller, change, caller, app, route).await?;
-                // The IDs of routes that were deleted by hand must not accumulate.
                 let live = store::routes::of_app(change.tx(), &member.id).await?;
+                // A new domain comes with the restricted paths of the others.
+                let is_path = route.kind == RouteKind::Http && route.path != "/";
+                if let Some(guard) = live.iter().find(|it| is_path && is_same(it, &route)) {
+                    self.route.id.clone_from(&guard.id);
+                    managing::update(controller, change, caller, app, self.route.clone()).await?;
+                } else {
+                    self.route = managing::add(controller, change, caller, app, route).await?;
+                }
+                // The IDs of routes that were deleted by hand must not accumulate.
                 member.state.routes.retain(|id| live.iter().any(|it| it.id.as_ref() == Some(id)));
                 member.state.routes.extend(self.route.id.clone());
             }

@@ -4,7 +4,6 @@
 mod app;
 mod predestroy;
 mod request;
-mod restrictions;
 pub(crate) mod sync;
 
 use std::collections::BTreeMap;

@@ -8,6 +8,7 @@ use kit_http::ApiError;
 
 use super::Create;
 use super::predestroy::{self, Script};
+use crate::apps::routes::inheritance;
 use crate::error::{Result, optional};
 use crate::integrations::builds::Order;
 use crate::integrations::forges;
@@ -181,8 +182,8 @@ async fn build(
             super::app::create(controller, &mut change, caller, &parent, preview, create).await?
         }
     };
-    super::restrictions::inherit(controller, &mut change, &link.app, &store::apps::id(&app)?)
-        .await?;
+    let id = store::apps::id(&app)?;
+    inheritance::previews::restrict(controller, &mut change, &link.app, &id).await?;
     let order = Order { input, requester: link.requester.clone(), key_of: Some(link.app.clone()) };
     let wanted = request.wanted.as_deref();
     forges::queue(&change, &link, &app, order, wanted.unwrap_or_default()).await?;

@@ -377,8 +377,10 @@ async fn previews_inherit_the_restrictions_of_paths() {
     assert_eq!(it.preview_states().await, [(1, Building)]);
     assert_eq!(rules("shop-pr-1").await, ["/", "/admin/ ann"]);
 
-    // The whole app is behind a stripped prefix. A rate limit must not open a path below a restricted one.
-    let office = json!({"strip_prefix": true, "settings": {"allow": ["192.0.2.1"]}});
+    // The whole app is behind a stripped prefix, which needs the password of /admin too. A rate limit must not open a
+    // path below a restricted one.
+    let settings = json!({"allow": ["192.0.2.1"], "other_routes": "keep"});
+    let office = json!({"strip_prefix": true, "settings": settings});
     add("shop.test", "/office", office).await;
     add("www.shop.test", "/", json!({"rate_limit": "100/m"})).await;
     add("www.shop.test", "/admin/login", json!({"rate_limit": "5/m"})).await;
@@ -391,7 +393,7 @@ async fn previews_inherit_the_restrictions_of_paths() {
         assert!(routes.iter().all(|route| route.compresses() == compresses), "{app}");
     }
     let want =
-        ["/ 192.0.2.1 100/m", "/admin/ 192.0.2.1 ann 100/m", "/admin/login/ 192.0.2.1 ann 5/m"];
+        ["/ 192.0.2.1 ann 100/m", "/admin/ 192.0.2.1 ann 100/m", "/admin/login/ 192.0.2.1 ann 5/m"];
     for app in ["shop-pr-1", "shop-pr-2"] {
         assert_eq!(rules(app).await, want, "{app}");
     }

@@ -137,7 +137,10 @@ async fn a_clone_is_no_more_public_and_starts_workers_and_schedules_on_request()
     for (path, body) in [
         ("routes", route("shop.example.com", "/")),
         ("routes", route(&format!("shop.{DOMAIN}"), "/admin/")),
-        ("routes", json!({"type": "tcp", "service": "shop-web", "drain_backends": true})),
+        (
+            "routes",
+            json!({"type": "tcp", "service": "shop-web", "drain_backends": true, "settings": {"public": true}}),
+        ),
         ("schedules", json!({"schedule": "@yearly", "command": "report"})),
         ("drains", json!({"url": format!("https://{receiver}/logs"), "format": "loki"})),
     ] {

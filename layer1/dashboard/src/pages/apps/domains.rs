@@ -5,8 +5,8 @@ use axum::Router;
 use axum::extract::{Path, Query};
 use chrono::{DateTime, Utc};
 use controller_api::{
-    Certificate, Client, DnsState, Route, RouteCheck, RouteKind, RouteMove, RouteSummary,
-    Timestamp, UnsupportedFormat,
+    Certificate, Client, DnsState, HttpSettings, Route, RouteCheck, RouteKind, RouteMove,
+    RouteSummary, Timestamp, UnsupportedFormat,
 };
 use futures_util::future::join_all;
 use kit_http::routing::{get, post};
@@ -139,6 +139,11 @@ struct DomainsPage {
 }
 
 impl DomainsPage {
+    /// Whether a new route may inherit restrictions.
+    fn has_restrictions(&self) -> bool {
+        self.rows.iter().any(|row| row.route.restricts_access())
+    }
+
     /// The services to choose from, including the route's own.
     fn services_for(&self, row: &Row) -> Vec<(String, String)> {
         let others = self.services.iter().filter(|(service, _)| *service != row.route.service);
@@ -301,6 +306,7 @@ async fn add(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<D
     let mut route = Route {
         path: path.to_owned(),
         drain_backends: true,
+        settings: public_settings(&fields),
         ..Route::http(domain, fields.required("service")?)
     };
     set_redirect(&mut route, &fields)?;
@@ -310,7 +316,12 @@ async fn add(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<D
         }
         created => created.map_err(Error::at("domain"))?,
     };
-    applied(&api, &app, format!("{} was added", RouteSummary::from(&route))).await
+    let inherited = if route.restricts_access() { " with the app's restrictions" } else { "" };
+    applied(&api, &app, format!("{} was added{inherited}", RouteSummary::from(&route))).await
+}
+
+fn public_settings(fields: &Fields) -> Option<HttpSettings> {
+    fields.has("public").then(|| HttpSettings { public: true, ..HttpSettings::default() })
 }
 
 /// The controller responds alike for the app's own route and for that of an app that the visitor cannot see.
@@ -338,6 +349,7 @@ async fn add_tcp(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resu
         .transpose()?;
     let route = Route {
         drain_backends: true,
+        settings: public_settings(&fields),
         ..Route::tcp(port.unwrap_or(0), fields.required("service")?)
     };
     let route = api.create_route(&app, &route).await.map_err(Error::at("port"))?;

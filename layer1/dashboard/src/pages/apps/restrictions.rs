@@ -16,6 +16,7 @@ pub(super) fn routes() -> Routes {
         .route("/apps/{app}/domains/{id}/restrict", post(restrict))
         .route("/apps/{app}/domains/{id}/users", post(add_user))
         .route("/apps/{app}/domains/{id}/users/remove", post(remove_user))
+        .route("/apps/{app}/domains/{id}/public", post(make_public))
 }
 
 /// A route's restrictions, without secrets.
@@ -50,6 +51,23 @@ fn network(text: &str) -> Result<Network> {
     })
 }
 
+/// Adds the visitor's choice for the app's other routes.
+fn set_other_routes(route: &mut Route, fields: &Fields) -> Result<()> {
+    let choice = fields.parse_optional("other_routes", "follow or keep")?;
+    route.settings.get_or_insert_default().other_routes = choice;
+    Ok(())
+}
+
+async fn make_public(Api(api): Api, Path((app, id)): RoutePath) -> Result<Done> {
+    let mut route = find(&api, &app, &id).await?;
+    let settings = route.settings.get_or_insert_default();
+    settings.allow.clear();
+    settings.users.clear();
+    settings.public = true;
+    api.update_route(&app, &route).await?;
+    applied(&api, &app, format!("{} is now public", RouteSummary::from(&route))).await
+}
+
 async fn restrict(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Result<Done> {
     let networks = fields.text("allow").split(|c: char| c == ',' || c.is_whitespace());
     let allow = networks.filter(|it| !it.is_empty()).map(network).collect::<Result<Vec<_>>>()?;
@@ -59,6 +77,7 @@ async fn restrict(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> 
     let mut route = find(&api, &app, &id).await?;
     route.settings.get_or_insert_default().allow = allow;
     route.rate_limit = Some(fields.text("rate_limit").to_owned());
+    set_other_routes(&mut route, &fields)?;
     api.update_route(&app, &route).await?;
     applied(&api, &app, format!("The limits of {} were saved", RouteSummary::from(&route))).await
 }
@@ -70,6 +89,7 @@ async fn add_user(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> 
     let users = &mut route.settings.get_or_insert_default().users;
     users.retain(|user| user.name != name);
     users.push(BasicUser::new(name, &password, rand::random()));
+    set_other_routes(&mut route, &fields)?;
     api.update_route(&app, &route).await.map_err(Error::at("user"))?;
     let change = format!("{} now requires a password", RouteSummary::from(&route));
     let notice = applied(&api, &app, change).await?.notice;
@@ -84,6 +104,7 @@ async fn remove_user(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) 
     let users = &mut route.settings.get_or_insert_default().users;
     let index = users.iter().position(|user| user.name == name);
     users.remove(index.ok_or_else(|| Error::field("user", "The route has no such user."))?);
+    set_other_routes(&mut route, &fields)?;
     api.update_route(&app, &route).await?;
     applied(&api, &app, format!("The user {name} was removed")).await
 }

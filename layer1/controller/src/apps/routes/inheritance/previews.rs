@@ -3,9 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use controller_api::{HttpSettings, Route, RouteKind};
+use controller_api::{Route, RouteKind};
 use kit_ids::AppId;
 
+use super::rules::{Access, path_in_app, unrestricted_below};
 use crate::apps::routes;
 use crate::error::Result;
 use crate::state::Controller;
@@ -13,7 +14,7 @@ use crate::store;
 use crate::store::change::Change;
 
 /// Restricts the same paths on each of the preview's domains.
-pub(super) async fn inherit(
+pub(crate) async fn restrict(
     controller: &Controller,
     change: &mut Change<'_>,
     parent: &AppId,
@@ -21,7 +22,7 @@ pub(super) async fn inherit(
 ) -> Result<()> {
     let mut sources = store::routes::of_app(change.tx(), parent).await?;
     sources.retain(|route| {
-        route.kind == RouteKind::Http && (restricts_access(route) || route.rate_limit.is_some())
+        route.kind == RouteKind::Http && (route.restricts_access() || route.rate_limit.is_some())
     });
     if sources.is_empty() {
         return Ok(());
@@ -46,7 +47,7 @@ pub(super) async fn inherit(
                 is_updated = true;
             }
         } else if let Some(above) = above {
-            let mut route = unrestricted_below(&above, &path);
+            let mut route = Route { rate_limit: None, ..unrestricted_below(&above, &path) };
             add_rules(&mut route, &sources, Some(&above));
             own.push(routes::create_in(controller, change, preview, route).await?);
         }
@@ -70,46 +71,11 @@ fn add_rules(route: &mut Route, sources: &[Route], above: Option<&Route>) {
     if route.rate_limit.is_none() {
         route.rate_limit = same.iter().chain(&above).find_map(|source| source.rate_limit.clone());
     }
-    let access = same.into_iter().find(|source| restricts_access(source));
+    if route.is_public() {
+        return;
+    }
+    let access = same.into_iter().find(|source| source.restricts_access());
     for source in access.into_iter().chain(above) {
-        add_access_rules(route, source);
-    }
-}
-
-fn restricts_access(route: &Route) -> bool {
-    route.settings.as_ref().is_some_and(HttpSettings::restricts_access)
-}
-
-/// The path at which the app receives the route's requests.
-fn path_in_app(route: &Route) -> &str {
-    if route.strips_prefix() { "/" } else { &route.path }
-}
-
-fn add_access_rules(route: &mut Route, source: &Route) {
-    let Some(source) = source.settings.as_ref().filter(|it| it.restricts_access()) else { return };
-    let settings = route.settings.get_or_insert_default();
-    if settings.allow.is_empty() {
-        settings.allow.clone_from(&source.allow);
-    }
-    if settings.users.is_empty() {
-        settings.users.clone_from(&source.users);
-    }
-}
-
-/// A route for `path` with the service and the other options of the route above it, such as the redirect to HTTPS.
-fn unrestricted_below(above: &Route, path: &str) -> Route {
-    let settings = (above.settings.clone()).map(|settings| HttpSettings {
-        allow: Vec::new(),
-        users: Vec::new(),
-        ..settings
-    });
-    Route {
-        id: None,
-        path: path.to_owned(),
-        certificate: None,
-        strip_prefix: None,
-        rate_limit: None,
-        settings,
-        ..above.clone()
+        Access::of(source).fill(route);
     }
 }

@@ -1,0 +1,304 @@
+//! Keeps what is private private: new routes inherit passwords and allow lists, and a change of them reaches the other
+//! routes to the same pages. Every route passes [`inherit`] before it is stored. Callers hold the lock on routes.
+//!
+//! The platform's apps are exempt, because a restriction on the wrong domain would lock out the platform's own clients.
+
+pub(crate) mod previews;
+mod rules;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use controller_api::{
+    App, EventType, META_PREVIEW_OF, OtherRoutes, Role, Route, RouteKind, UnsafeApp,
+};
+use kit_ids::AppId;
+use kit_pg::GenericClient;
+use serde_json::Value;
+
+use self::rules::{Access, Origin, Routes};
+use super::{ClusterDomain, is_whole_domain, label, limits};
+use crate::error::{Error, Result};
+use crate::identity::audit;
+use crate::identity::auth::Caller;
+use crate::state::Controller;
+use crate::store;
+use crate::store::change::{Change, Op};
+
+/// How many routes a refusal names.
+const MAX_NAMED: usize = 10;
+
+/// Gives a normalized route that is about to be stored its restrictions. Returns the restricted paths that it needs
+/// below it, for [`save`].
+pub(super) async fn inherit(
+    change: &Change<'_>,
+    app: &AppId,
+    route: &mut Route,
+    is_copy: bool,
+) -> Result<Vec<Route>> {
+    let origin = if is_copy { Origin::Copy } else { Origin::Request };
+    normalize(route);
+    if route.kind != RouteKind::Http && route.restricts_access() && !is_copy {
+        return Err(Error::invalid("only HTTP routes can have a password or an allow list"));
+    }
+    let db = change.tx();
+    if !store::routes::may_be_restricted(db, app, &route.domain).await?
+        || store::apps::find(db, app.as_str()).await?.is_system()
+    {
+        return Ok(Vec::new());
+    }
+
+    let owner = store::routes::parent(app);
+    let routes = Routes::new(owner.clone(), store::routes::around(db, app, &route.domain).await?);
+    if let Some(bypassed) = routes.bypassed_by(route).filter(|_| !is_copy) {
+        return Err(Error::invalid(format!(
+            "a TCP port for the service {} would bypass the restrictions of {}. To open it to everybody, add it with \
+             `flynn route add tcp --public`",
+            route.service,
+            label(bypassed)
+        )));
+    }
+    routes.inherit(route, origin);
+    if is_copy || !is_whole_domain(route) || routes.reaches(&route.service) {
+        return Ok(routes.guards_for(route));
+    }
+
+    // The domain replaces the service's last one.
+    let removed = store::routes::last_removed(db, app, &route.service).await?;
+    let removed =
+        Routes::new(owner, removed.into_iter().map(|old| Route { domain: String::new(), ..old }));
+    removed.inherit(route, origin);
+    Ok(removed.guards_for(route))
+}
+
+/// Drops what applies only to one request, and the mark `public` of a restricted route.
+pub(super) fn normalize(route: &mut Route) {
+    if let Some(settings) = &mut route.settings {
+        settings.other_routes = None;
+        settings.public &= !settings.restricts_access();
+    }
+}
+
+pub(super) fn choice(wanted: &Route) -> Option<OtherRoutes> {
+    wanted.settings.as_ref()?.other_routes
+}
+
+/// Keeps the stored lists that the body of an update does not name. Making the route public removes both.
+pub(super) fn keep_unnamed(body: &[u8], wanted: &mut Route, stored: &Route) {
+    let Some(settings) = &mut wanted.settings else { return };
+    if settings.public && !stored.is_public() {
+        settings.allow.clear();
+        settings.users.clear();
+        return;
+    }
+    let Some(stored) = &stored.settings else { return };
+    let body: Value = serde_json::from_slice(body).unwrap_or_default();
+    let omits = |name: &str| {
+        body.get("settings").and_then(|named| named.get(name)).is_none_or(Value::is_null)
+    };
+    settings.public |= stored.public && omits("public");
+    if omits("allow") {
+        settings.allow.clone_from(&stored.allow);
+    }
+    if omits("users") {
+        settings.users.clone_from(&stored.users);
+    }
+}
+
+/// Stores and announces routes that are new, or whose restrictions have changed.
+pub(super) async fn save(change: &mut Change<'_>, routes: Vec<Route>) -> Result<()> {
+    for route in routes {
+        if let Some(id) = &route.id {
+            store::routes::set_restrictions(change, &route).await?;
+            store::routes::announce_route(change, id).await?;
+            continue;
+        }
+        let app = app_of(&route)?;
+        let id = store::routes::insert(change, route, false).await?.id.ok_or(Error::NotFound)?;
+        let added = store::routes::find(change.tx(), &id).await?;
+        change.announce(Some(&app), EventType::Route, &id, Op::Create, &added)?;
+    }
+    Ok(())
+}
+
+/// What has happened to a route whose restrictions other routes may follow.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Cause<'a> {
+    Added(Option<OtherRoutes>),
+    /// With the route as it was.
+    Updated(&'a Route, Option<OtherRoutes>),
+    /// It came from another app. Only the routes that follow without a choice do.
+    Moved,
+}
+
+/// Applies the restrictions of a route that was just stored to the other routes that they concern.
+pub(super) async fn spread(
+    controller: &Controller,
+    change: &mut Change<'_>,
+    caller: &Caller,
+    route: &Route,
+    cause: Cause<'_>,
+) -> Result<()> {
+    let (before, choice) = match cause {
+        Cause::Added(choice) => (None, choice),
+        Cause::Updated(before, choice) => (Some(before), choice),
+        Cause::Moved => (None, None),
+    };
+    let is_unchanged = before.map(Access::of).unwrap_or_default() == Access::of(route);
+    if route.kind != RouteKind::Http || route.shadowed || (is_unchanged && choice.is_none()) {
+        return Ok(());
+    }
+    let id = app_of(route)?;
+    let app = store::apps::find(change.tx(), id.as_str()).await?;
+    if app.is_system() {
+        return Ok(());
+    }
+
+    let previews = store::apps::with_meta(change.tx(), META_PREVIEW_OF, id.as_str()).await?;
+    let previews = Vec::from_iter(previews.into_iter().filter_map(|preview| preview.id));
+    let original = load(controller, change, &app, &previews).await?;
+    let mut routes = original.clone();
+    let undecided = routes.spread(before, route, choice);
+    if !undecided.is_empty() && !matches!(cause, Cause::Moved) {
+        return Err(undecided_error(route, &undecided));
+    }
+    let open_port = routes.open_ports().into_iter().find(|port| port.service == route.service);
+    if let Some(port) = open_port.filter(|_| choice == Some(OtherRoutes::Follow)) {
+        return Err(Error::invalid(format!(
+            "{} cannot follow, because a TCP port has no restrictions. {}",
+            label(port),
+            port_fix(&app.name, port)
+        )));
+    }
+
+    let mut changes = Vec::new();
+    for other in routes.changes(&original) {
+        let owner = app_of(&other)?;
+        let may_change = owner == id
+            || previews.contains(&owner)
+            || caller.can(&store::apps::find(change.tx(), owner.as_str()).await?, Role::Admin);
+        if may_change {
+            changes.push(other);
+        } else if choice != Some(OtherRoutes::Keep) && !matches!(cause, Cause::Moved) {
+            return Err(Error::invalid(format!(
+                "the change also concerns {}, which requires the role admin on its app. To leave that route as it is, \
+                 add `--other-routes keep`",
+                label(&other)
+            )));
+        }
+    }
+    if !changes.is_empty() {
+        audit::note("other_routes", Vec::from_iter(changes.iter().map(label)));
+        let usage = limits::check(change, Some(caller), &id, route, Some(route)).await?;
+        save(change, changes).await?;
+        usage.check_growth(change).await?;
+    }
+    for preview in &previews {
+        Box::pin(previews::restrict(controller, change, &id, preview)).await?;
+    }
+    Ok(())
+}
+
+async fn load(
+    controller: &Controller,
+    change: &Change<'_>,
+    app: &App,
+    previews: &[AppId],
+) -> Result<Routes> {
+    let db = change.tx();
+    let id = store::apps::id(app)?;
+    let mut stored = store::routes::around(db, &id, "").await?;
+    if !previews.is_empty() {
+        let ids = Vec::from_iter(previews.iter().map(ToString::to_string));
+        stored.extend(store::routes::of_apps(db, &ids).await?);
+    }
+    let cluster = ClusterDomain::load(controller.config(), db).await?;
+    let mut routes = Routes::new(store::routes::parent(&id), stored);
+    routes.default_domains = cluster.default_domains(app);
+    routes.previews = previews.iter().map(store::routes::parent).collect();
+    Ok(routes)
+}
+
+fn undecided_error(route: &Route, others: &BTreeSet<String>) -> Error {
+    let mut names = Vec::from_iter(others.iter().take(MAX_NAMED).cloned()).join(", ");
+    if others.len() > MAX_NAMED {
+        names = format!("{names} and {} more", others.len() - MAX_NAMED);
+    }
+    Error::invalid(format!(
+        "changing the access to {} also concerns {names}. Add `--other-routes follow` to apply the change there too, \
+         or `--other-routes keep` to leave that access as it is",
+        label(route)
+    ))
+}
+
+fn port_fix(app: &str, port: &Route) -> String {
+    let id = port.full_id().unwrap_or_default();
+    format!(
+        "Remove it with `flynn -a {app} route remove {id}`, or keep it open with `flynn -a {app} route update {id} --public`"
+    )
+}
+
+/// Whether removing the route, one of an app's `routes`, would open its path.
+pub(crate) fn is_guard(routes: &[Route], route: &Route) -> bool {
+    let of_domain = routes.iter().filter(|other| other.domain == route.domain);
+    route.restricts_access()
+        && Routes::new(route.parent_ref.clone(), of_domain.cloned()).is_guard(route)
+}
+
+/// The paths of a domain that only restrict its own service. They are deleted with it.
+pub(super) async fn guards_of(change: &Change<'_>, root: &Route) -> Result<Vec<Route>> {
+    if !is_whole_domain(root) || root.shadowed {
+        return Ok(Vec::new());
+    }
+    let mut paths = store::routes::of_domain(change.tx(), &root.domain).await?;
+    let routes = Routes::new(root.parent_ref.clone(), paths.clone());
+    paths.retain(|path| path.parent_ref == root.parent_ref && routes.is_guard(path));
+    Ok(paths)
+}
+
+/// The apps whose restricted pages are open at another address, which earlier versions allowed.
+pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp>> {
+    let stored = store::routes::around_restricted(db).await?;
+    let mut by_domain: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
+    let mut by_owner: BTreeMap<&str, Vec<&Route>> = BTreeMap::new();
+    for route in &stored {
+        by_owner.entry(&route.parent_ref).or_default().push(route);
+        if route.kind == RouteKind::Http {
+            by_domain.entry(&route.domain).or_default().push(route);
+        }
+    }
+
+    let ids =
+        Vec::from_iter(stored.iter().filter_map(|route| Some(app_of(route).ok()?.to_string())));
+    let apps = store::apps::with_ids(db, &ids).await?;
+    let mut found = Vec::new();
+    for app in apps.iter().filter(|app| !app.is_system()) {
+        let name = &app.name;
+        let owner = store::routes::parent(&store::apps::id(app)?);
+        let Some(own) = by_owner.get(owner.as_str()) else { continue };
+        let domains = BTreeSet::from_iter(own.iter().map(|route| route.domain.as_str()));
+        let http = domains.into_iter().filter_map(|domain| by_domain.get(domain)).flatten();
+        let ports = own.iter().filter(|route| route.kind != RouteKind::Http);
+        let routes = Routes::new(owner.clone(), http.chain(ports).copied().cloned());
+        if let Some((route, open)) = routes.gap() {
+            let site = label(route);
+            found.push(UnsafeApp {
+                app: name.clone(),
+                problem: format!("{site} is restricted, but {open} serves its pages to everybody"),
+                fix: format!(
+                    "Restrict it with `flynn -a {name} route update {site} --other-routes follow`, or keep it open with \
+                     `flynn -a {name} route update {open} --public`"
+                ),
+            });
+        }
+        found.extend(routes.open_ports().into_iter().map(|port| UnsafeApp {
+            app: name.clone(),
+            problem: format!("{} bypasses the restrictions of its service's domains", label(port)),
+            fix: port_fix(name, port),
+        }));
+    }
+    Ok(found)
+}
+
+fn app_of(route: &Route) -> Result<AppId> {
+    route.parent_ref.rsplit('/').next().and_then(|id| id.parse().ok()).ok_or(Error::NotFound)
+}
