@@ -5,6 +5,7 @@
 mod connections;
 mod console;
 mod dump;
+mod events;
 mod load;
 mod moves;
 mod objects;
@@ -62,13 +63,14 @@ impl From<SqlError> for ApiError {
 }
 
 impl Databases {
-    /// Starts the provider's API, and the task that finishes interrupted restores.
+    /// Starts the provider's API, and the tasks that finish interrupted restores and start events.
     pub async fn start(
         self,
         config: appliance_provider::Config,
         tasks: &Tasks,
     ) -> std::io::Result<Running> {
         tasks.spawn_until_stop("interrupted restores", self.clone().watch_restores());
+        tasks.spawn_until_stop("events", self.clone().watch_events());
         if self.app_connections.is_none() {
             tasks.spawn_until_stop("connection limits", self.clone().remove_fixed_limits());
         }
@@ -313,6 +315,7 @@ impl Provider for Databases {
         // An unfinished restore must not prevent this, and leaves the account locked when it finishes.
         let mut server = self.connect_and_lock(&name).await?;
         server.execute(format!("ALTER USER IF EXISTS `{user}` ACCOUNT LOCK")).await?;
+        events::suspend(&mut server, &name).await?;
         server.execute(format!("KILL USER `{user}`")).await?;
         console::remove(&mut server, &user).await?;
         reader::remove(&mut server, &user).await?;

@@ -253,6 +253,10 @@ impl Mariadb {
             (self.session.connection, self.session.admitted) = (Some(connection), Some(password));
         }
         self.query(&format!("SET GLOBAL read_only = {}", !writable)).await?;
+        // The provider starts the scheduler again. Meanwhile, an event that runs once would fail and be dropped.
+        if !writable {
+            self.query("SET GLOBAL event_scheduler = OFF").await?;
+        }
         Ok(())
     }
 }

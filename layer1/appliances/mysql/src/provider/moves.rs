@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 
 use super::rotation::end_sessions;
-use super::{Databases, Defaults, SIZE, console, find, objects, reader, swap};
+use super::{Databases, Defaults, SIZE, console, events, find, objects, reader, swap};
 use crate::accounts::DUMPER;
 use crate::wire::{Connection, identifier, quoted};
 
@@ -55,6 +55,7 @@ impl Databases {
                 swap::set_password(&mut server, user, name, password).await?;
                 server.execute(format!("ALTER USER `{user}` ACCOUNT UNLOCK")).await?;
                 reader::refresh(&mut server, &database).await?;
+                events::resume(&mut server, name).await?;
             }
             MoveStep::Finish(_) => analyze(&mut self.reader(&database.name).await?).await?,
         }
@@ -102,6 +103,9 @@ impl Databases {
         // Each replica closes its own sessions when it applies these locks.
         reader::lock(&mut server, user).await?;
         let sessions = format!("user = '{user}' OR (db = '{name}' AND user <> '{DUMPER}{name}')");
+        end_sessions(&mut server, &sessions).await?;
+        // A locked account still runs its events. Until now, a session could have enabled one.
+        events::suspend(&mut server, name).await?;
         end_sessions(&mut server, &sessions).await?;
         // A prepared transaction is a promise to commit, and no dump contains it.
         let checked = self.check_prepared_transactions(name).await;

@@ -64,6 +64,7 @@ pub(super) fn adapt(mut sql: Vec<u8>) -> Action {
     } else if is(0, &["CREATE", "ALTER"]) {
         remove_definer(&mut sql);
         sql = unqualify_sequences(&sql);
+        suspend_event(&mut sql);
     } else if let Some(rest) = sql.strip_prefix(ROW_MODE) {
         // A table may hold a date such as February 31, which would become zero.
         sql = [ROW_MODE, b",ALLOW_INVALID_DATES", rest].concat();
@@ -88,6 +89,19 @@ pub(super) fn remove_definer(sql: &mut Vec<u8>) {
         _ => user.end,
     };
     sql.drain(keyword.start..end);
+}
+
+/// Makes a CREATE EVENT create a suspended event instead of an enabled one, which would run during the load.
+fn suspend_event(sql: &mut Vec<u8>) {
+    if created_object(sql).is_none_or(|object| object.kind != "EVENT") {
+        return;
+    }
+    let clause = tokens(sql)
+        .skip_while(|token| !is_any(sql, token, &["ON"]))
+        .find(|token| is_any(sql, token, &["ENABLE", "DISABLE", "COMMENT", "DO"]));
+    let Some(clause) = clause.filter(|token| !is_any(sql, token, &["DISABLE"])) else { return };
+    let end = if is_any(sql, &clause, &["ENABLE"]) { clause.end } else { clause.start };
+    sql.splice(clause.start..end, *b" DISABLE ON SLAVE ");
 }
 
 /// MariaDB prints a sequence with its database: ``nextval(`shop`.`ids`)``.
@@ -409,6 +423,19 @@ mod tests {
             unqualify(sql, "shop"),
             b"select `shop`.`id`, 'shop.x', f() from `shop`, other.t"
         );
+    }
+
+    #[test]
+    fn enabled_events_are_created_suspended() {
+        let create = |rest: &str| format!("CREATE EVENT do ON SCHEDULE EVERY 1 DAY {rest}");
+        for (rest, expected) in [
+            ("DO DO 1", " DISABLE ON SLAVE DO DO 1"),
+            ("COMMENT 'enable' DO DO 1", " DISABLE ON SLAVE COMMENT 'enable' DO DO 1"),
+            ("enable DO DO 1", " DISABLE ON SLAVE  DO DO 1"),
+            ("DISABLE DO DO 1", "DISABLE DO DO 1"),
+        ] {
+            assert_eq!(adapt(create(rest).into()), Action::Run(create(expected).into()));
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::load::{invalid, load_script};
 use super::rotation::{end_sessions, lock_out};
 use super::tables::drop_placeholders;
 use super::warnings::Warnings;
-use super::{Databases, find, reader, swap};
+use super::{Databases, SLOW, find, reader, swap};
 use crate::accounts::CONSOLE;
 use crate::wire::Connection;
 
@@ -98,7 +98,8 @@ impl Databases {
         if !swap::is_empty(&mut server, name).await? {
             return Err(ApiError::conflict("cannot import the stream: the database is not empty"));
         }
-        drop(server);
+        // The lock is kept, because this session must not count as the client that starts the events.
+        server.execute(format!("SET wait_timeout = {}", 30 * SLOW.as_secs())).await?;
 
         let mut session = self.log_in(&database).await?;
         let _kill = self.kill_on_drop(&mut session, user).await?;
@@ -110,7 +111,6 @@ impl Databases {
         drop(session);
 
         // A restore drops the user that ran the dump, and with it all access that the dump has arranged.
-        let mut server = self.connect_and_lock(name).await?;
         swap::set_password(&mut server, user, name, password).await?;
         // The read-only login is created again, so that only its own privileges remain.
         let salt = reader::salt(&mut server, user).await?;

@@ -81,7 +81,6 @@ impl Databases {
             }
         };
         progress.set("replacing the tables");
-        let has_events = objects.iter().any(|object| object.name.kind == "EVENT");
         let has_objects = !objects.is_empty();
         let account = format!("SELECT authentication_string FROM mysql.user WHERE User = '{user}'");
         let password_hash = server.row(&account).await?.at(0).to_owned();
@@ -118,11 +117,6 @@ impl Databases {
             None => Vec::new(),
         };
         late.into_iter().for_each(|warning| warnings.push(warning));
-        if has_events {
-            warnings.push(
-                "the dump has events, which do not run: use a clock process instead".to_owned(),
-            );
-        }
         Ok(warnings.into_vec())
     }
 

@@ -20,12 +20,11 @@ const STALE: [&str; 4] = [
     "trigger \"stale_trigger\"",
 ];
 /// What a restore of the collection says besides.
-const RESTORED: [&str; 5] = [
+const RESTORED: [&str; 4] = [
     "sequence \"stale_ids\" does not exist",
     "violate the constraint \"doc\"",
     "violate the constraint \"office_hours\"",
     "violate the constraint \"positive\"",
-    "the dump has events",
 ];
 
 /// Runs a script as `flynn mysql console` does. Returns its output and its errors.

@@ -20,8 +20,7 @@ async fn a_restore_replaces_everything_or_nothing() {
     platform.provider.copy(&copy, &app).await.unwrap().finish(|_| {}).await.unwrap();
 
     run(&app, "CREATE TABLE replaced (id int)").await.unwrap();
-    let warnings = platform.restore(&app, MYSQL_8).await.unwrap();
-    assert!(matches!(&warnings[..], [events] if events.contains("events")), "{warnings:?}");
+    assert_eq!(platform.restore(&app, MYSQL_8).await, Ok(Vec::new()));
     run(&app, "CREATE SEQUENCE ids").await.unwrap();
     run(&app, "CREATE TABLE large (a int DEFAULT NEXTVAL(ids), b int DEFAULT NEXTVAL(ids), data longblob)")
         .await

@@ -4,6 +4,7 @@
 mod awkward;
 mod dumps;
 mod engine;
+mod events;
 mod moves;
 mod newer;
 mod reader;

@@ -49,12 +49,11 @@ async fn a_rotation_revokes_grants_and_ends_sessions_on_all_servers() {
         &format!("GRANT SELECT ON `{name}`.* TO PUBLIC"),
         "CREATE USER another",
         "CREATE ROLE another",
-        "SET GLOBAL event_scheduler = ON",
+        "SET GLOBAL event_scheduler = OFF",
     ] {
         let error = run(&app, forbidden).await.unwrap_err();
         assert!(matches!(error.code(), Some(1227 | 1410)), "{forbidden}: {error}");
     }
-    assert_eq!(run(&app, "SELECT @@event_scheduler").await.unwrap(), ["OFF"]);
 
     let (mut replica, replica_at) = server("two", volumes[1].path(), &tasks);
     follow(&mut replica, 1, &platform.server).await;

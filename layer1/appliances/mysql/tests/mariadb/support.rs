@@ -102,13 +102,29 @@ impl Platform {
         let tasks = Tasks::root("test");
         let (mut engine, server) = tuned_server("one", volume, tuning.clone(), &tasks);
         engine.lead(&Leadership { generation: 1, sync: None, writable: true }).await.unwrap();
+        Self::with_provider(
+            engine,
+            server,
+            tuning.memory.is_none().then_some(APP_CONNECTIONS),
+            tasks,
+        )
+        .await
+    }
+
+    /// Starts a provider for a running primary.
+    pub(crate) async fn with_provider(
+        engine: Mariadb,
+        server: Neighbour,
+        app_connections: Option<u16>,
+        tasks: Tasks,
+    ) -> Self {
         let databases = Databases {
             service: "mariadb".to_owned(),
             host: server.host.clone(),
             port: server.port,
             tasks: tasks.clone(),
             password: Secret(PASSWORD.to_owned()),
-            app_connections: tuning.memory.is_none().then_some(APP_CONNECTIONS),
+            app_connections,
         };
         let config = appliance_provider::Config {
             listen: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
