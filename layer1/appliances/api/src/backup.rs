@@ -117,4 +117,7 @@ pub struct DatabaseRestore {
     /// Constraints that were restored as NOT VALID, and objects without data that were not restored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+    /// The warnings about objects that were not restored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub omitted: Vec<String>,
 }

@@ -20,6 +20,11 @@ pub const REASON_STATEMENT_FAILED: &str = "statement_failed";
 pub const REASON_NO_SPACE: &str = "no_space";
 /// The reason of the error for a read that has stopped because a statement of the app was waiting for it.
 pub const REASON_YIELDED: &str = "yielded";
+/// The reason of the error for a dump with objects that cannot be created, if the caller requires all of them.
+pub const REASON_INCOMPLETE: &str = "incomplete";
+/// How many omitted objects that error names, and how many characters each gets.
+const MAX_OMISSIONS: usize = 3;
+const MAX_OMISSION_TEXT: usize = 450;
 const HEADER: usize = 5;
 /// Longer data is split.
 const MAX_CONTENT: usize = 1 << 20;
@@ -37,6 +42,20 @@ pub enum Event {
     Progress(String),
     /// The transfer succeeded. Kind `k`, with the warnings as a JSON array.
     Done { warnings: Vec<String> },
+}
+
+/// Fails with [`REASON_INCOMPLETE`] if a load has left out objects. Each text names one, and the cause.
+pub fn require_complete(omitted: &[String]) -> Result<(), ApiError> {
+    if omitted.is_empty() {
+        return Ok(());
+    }
+    let shorten = |text: &String| String::from_iter(text.chars().take(MAX_OMISSION_TEXT));
+    let mut listed = Vec::from_iter(omitted.iter().take(MAX_OMISSIONS).map(shorten));
+    if omitted.len() > MAX_OMISSIONS {
+        listed.push(format!("and {} more", omitted.len() - MAX_OMISSIONS));
+    }
+    let message = format!("the database cannot be restored completely: {}", listed.join("; "));
+    Err(ApiError::validation_plain(message).with_reason(REASON_INCOMPLETE))
 }
 
 /// Encodes an event, or the error that ends a transfer (kind `e`, as JSON).

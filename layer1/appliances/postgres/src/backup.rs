@@ -139,7 +139,9 @@ async fn begin_restore(
         let id = own_id;
         let result = if request.into.is_empty() {
             let name = id.trim_end_matches(catalog::ENCRYPTED);
-            recovery::store_dump(&source, &owned, &request, name).await.map(|()| Vec::new())
+            recovery::store_dump(&source, &owned, &request, name)
+                .await
+                .map(|()| (Vec::new(), Vec::new()))
         } else {
             recovery::restore(&source, &target, &request).await
         };
@@ -148,7 +150,7 @@ async fn begin_restore(
         let restores = &mut owned.status.lock().restores;
         if let Some(restore) = restores.iter_mut().find(|restore| restore.id == id) {
             (restore.is_finished, restore.error) = (true, error);
-            restore.warnings = result.unwrap_or_default();
+            (restore.warnings, restore.omitted) = result.unwrap_or_default();
         }
     })?;
     if restores.len() >= RESTORES {
@@ -158,7 +160,13 @@ async fn begin_restore(
         };
         restores.remove(oldest.ok_or_else(busy)?);
     }
-    let begun = DatabaseRestore { id, is_finished: false, error: None, warnings: Vec::new() };
+    let begun = DatabaseRestore {
+        id,
+        is_finished: false,
+        error: None,
+        warnings: Vec::new(),
+        omitted: Vec::new(),
+    };
     restores.push(begun.clone());
     context.tasks.spawn_until_stop("restore", restore);
     Ok(Json(begun))

@@ -63,10 +63,11 @@ pub(crate) async fn load(
     database: &Database,
     dump: &Path,
     clean: bool,
+    progress: &Progress,
 ) -> Result<Vec<String>> {
     let _lock = lock(target, database).await?;
     let mode = if clean { Mode::Clean } else { Mode::Merge };
-    target.restore(database, open(dump, true).await?.reader, mode).await
+    target.restore(database, open(dump, true).await?.reader, mode, progress).await
 }
 
 /// Replaces the database with a new one, which is empty without a dump, and returns warnings. Its locale and
@@ -91,7 +92,7 @@ pub(crate) async fn replace(
                 let sql = open(dump, false).await?;
                 // Only in the output of pg_restore is it known which statements have data.
                 let mode = if sql.is_archive { Mode::Lenient } else { Mode::Merge };
-                progress.abortable(target.restore(&staged, sql.reader, mode)).await
+                progress.abortable(target.restore(&staged, sql.reader, mode, progress)).await
             }
             Content::Source(copy) => {
                 progress.abortable(Box::pin(source::load(target, &staged, copy, progress))).await

@@ -48,6 +48,16 @@ const HAS_OBJECTS: &str = "EXISTS (SELECT FROM (\
       UNION ALL SELECT tableoid, oid FROM pg_catalog.pg_largeobject_metadata) o \
     WHERE o.oid >= 16384 AND NOT EXISTS (\
       SELECT FROM pg_catalog.pg_depend WHERE classid = o.tableoid AND objid = o.oid AND deptype = 'e'))";
+/// The starts of the statements without which a database still has all its objects.
+const NOT_OBJECTS: [&str; 7] = [
+    "COMMENT ",
+    "GRANT ",
+    "REVOKE ",
+    "ALTER DEFAULT PRIVILEGES ",
+    "ALTER DATABASE ",
+    "ALTER ROLE ",
+    "SET ",
+];
 /// How many characters of a statement or of an error message are quoted.
 const MAX_QUOTE: usize = 300;
 
@@ -82,6 +92,9 @@ pub struct Report {
     pub warnings: Vec<String>,
     /// Data that was not loaded.
     pub errors: Vec<String>,
+    /// The first warnings about objects that were not created. Comments, privileges and settings do not count.
+    #[serde(skip)]
+    omitted: Vec<String>,
     /// The first failure that was not the dump's fault, such as a lost connection or a full disk.
     #[serde(skip)]
     interruption: Option<String>,
@@ -108,6 +121,20 @@ impl Report {
 
     fn warn(&mut self, outcome: &str, sql: &str, reason: &str) {
         self.note(&problem(outcome, sql, reason));
+    }
+
+    /// Reports a statement that has failed.
+    fn skip(&mut self, sql: &str, reason: &str) {
+        let text = problem("not restored", sql, reason);
+        let is_object = !NOT_OBJECTS.iter().any(|start| sql.starts_with(start));
+        if is_object && self.omitted.len() < MAX_UPLOAD_WARNINGS {
+            self.omitted.push(text.clone());
+        }
+        self.note(&text);
+    }
+
+    pub(crate) fn omitted(&self) -> &[String] {
+        &self.omitted
     }
 
     fn note(&mut self, text: &str) {

@@ -216,8 +216,21 @@ impl Provider for Provisioner {
         .await
     }
 
-    async fn load(&self, resource: &Provisioned, dump: &Path, clean: bool) -> Result<Vec<String>> {
-        dumps::load(self.target(), &Database::from_resource(resource, PASSWORD)?, dump, clean).await
+    async fn load(
+        &self,
+        resource: &Provisioned,
+        dump: &Path,
+        clean: bool,
+        progress: &Progress,
+    ) -> Result<Vec<String>> {
+        dumps::load(
+            self.target(),
+            &Database::from_resource(resource, PASSWORD)?,
+            dump,
+            clean,
+            progress,
+        )
+        .await
     }
 
     async fn inspect_source(&self, source: &Source) -> Result<SourceInfo> {

@@ -128,8 +128,10 @@ async fn copy_and_compare(
     let (mut session, _, snapshot) = open(target, source).await?;
     progress.set("Copying the data");
     let before = session.contents(SEQUENCES).await?;
-    let (mut warnings, mut contents) =
-        tokio::try_join!(restore(target, into, source, &snapshot), session.contents(TABLES))?;
+    let (mut warnings, mut contents) = tokio::try_join!(
+        restore(target, into, source, &snapshot, progress),
+        session.contents(TABLES)
+    )?;
     // A snapshot does not cover sequences, so the dump's value is known only for those that have not changed.
     let mut sequences = session.contents(SEQUENCES).await?;
     drop(session);
@@ -163,6 +165,7 @@ async fn restore(
     into: &Database,
     source: &Source,
     snapshot: &str,
+    progress: &Progress,
 ) -> Result<Vec<String>> {
     let broken = |error| failure("cannot create a pipe", &error);
     let (reader, writer) = std::io::pipe().map_err(broken)?;
@@ -175,7 +178,8 @@ async fn restore(
     let dump = async move {
         tool::run_redirected(&mut command).await.map_err(|error| unreadable(&error.message))
     };
-    let (_, warnings) = tokio::try_join!(biased; dump, target.restore(into, reader, Mode::Merge))?;
+    let (_, warnings) =
+        tokio::try_join!(biased; dump, target.restore(into, reader, Mode::Merge, progress))?;
     Ok(warnings)
 }
 

@@ -153,7 +153,8 @@ pub trait Provider: Send + Sync + 'static {
     /// engine's own dump of an empty resource is valid only if this one is empty too: see [`empty_dump`]. A validation
     /// error means that the file can never be loaded: failures that may pass need another code.
     ///
-    /// An engine that has [`usable_space`](Self::usable_space) writes the data inside [`Progress::abortable`].
+    /// An engine that has [`usable_space`](Self::usable_space) writes the data inside [`Progress::abortable`]. One that
+    /// skips objects which it cannot create reports them to [`Progress::check_omissions`].
     fn restore(
         &self,
         resource: &Provisioned,
@@ -169,6 +170,7 @@ pub trait Provider: Send + Sync + 'static {
         _resource: &Provisioned,
         _dump: &Path,
         _clean: bool,
+        _progress: &Progress,
     ) -> impl Future<Output = Result<Vec<String>>> + Send {
         async { Err(ApiError::validation_plain("this engine cannot restore a dump in place")) }
     }

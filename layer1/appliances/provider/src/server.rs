@@ -261,6 +261,9 @@ struct Selection {
     /// The dump is for deduplication.
     #[serde(default)]
     uncompressed: bool,
+    /// A restore must create every object of its dump.
+    #[serde(default)]
+    complete: bool,
 }
 
 /// The resource that a request is about.
@@ -456,14 +459,15 @@ async fn dump<P: Provider>(
 
 async fn restore<P: Provider>(
     State(server): Shared<P>,
-    Query(Selection { fence, .. }): Query<Selection>,
+    Query(Selection { fence, complete, .. }): Query<Selection>,
     Target(resource): Target,
     body: Body,
 ) -> Result<Response> {
     let spool = Spool::receive(&server.config.spool, body).await?;
     let claim = server.claim(&resource.id, fence.clone())?;
-    Ok(respond(&server.tasks.clone(), |frames, progress| async move {
+    Ok(respond(&server.tasks.clone(), |frames, mut progress| async move {
         let _claim = claim;
+        progress.must_be_complete = complete;
         progress.set("checking the dump");
         let (dump, mut warnings) = unpack(spool, P::DIRECTORY_FORMAT).await?;
         let mut restore = pin!(server.restore(&resource, dump.path(), &progress));
@@ -481,13 +485,15 @@ async fn restore<P: Provider>(
 
 async fn load<P: Provider, const CLEAN: bool>(
     State(server): Shared<P>,
+    Query(Selection { complete, .. }): Query<Selection>,
     Target(resource): Target,
     body: Body,
 ) -> Result<Response> {
     let spool = Spool::receive(&server.config.spool, body).await?;
     let claim = server.claim(&resource.id, None)?;
-    Ok(respond(&server.tasks.clone(), |frames, progress| async move {
+    Ok(respond(&server.tasks.clone(), |frames, mut progress| async move {
         let _claim = claim;
+        progress.must_be_complete = complete;
         progress.set("checking the dump");
         let (dump, warnings) = unpack(spool, P::DIRECTORY_FORMAT).await?;
         server.check_space(0).await?;
@@ -496,7 +502,7 @@ async fn load<P: Provider, const CLEAN: bool>(
         tokio::select! {
             biased;
             () = frames.closed() => Err(disconnected()),
-            result = server.provider.load(&resource, dump.path(), CLEAN) => Ok([warnings, result?].concat()),
+            result = server.provider.load(&resource, dump.path(), CLEAN, &progress) => Ok([warnings, result?].concat()),
             error = server.wait_until_exhausted() => Err(error),
         }
     }))
@@ -504,12 +510,14 @@ async fn load<P: Provider, const CLEAN: bool>(
 
 async fn copy<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { complete, .. }): Query<Selection>,
     Target(resource): Target,
     Json(from): Json<Provisioned>,
 ) -> Result<Response> {
     let claim = server.claim(&resource.id, None)?;
-    Ok(respond(&server.tasks.clone(), |_, progress| async move {
+    Ok(respond(&server.tasks.clone(), |_, mut progress| async move {
         let _claim = claim;
+        progress.must_be_complete = complete;
         let usage = server.provider.usage(&from).await;
         server.check_space(usage.map_or(0, |usage| usage.bytes.unsigned_abs())).await?;
         progress.set("dumping");

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
-use appliance_api::transfer::{Event, MEDIA_TYPE, encode};
+use appliance_api::transfer::{Event, MEDIA_TYPE, encode, require_complete};
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse as _, Response};
@@ -32,6 +32,8 @@ pub struct Progress {
     text: Arc<Mutex<String>>,
     /// Why the restore must stop.
     abort: watch::Sender<Option<ApiError>>,
+    /// Whether the client refuses a restore that leaves out objects.
+    pub(crate) must_be_complete: bool,
 }
 
 impl Progress {
@@ -50,6 +52,11 @@ impl Progress {
             result = work => result,
             Some(error) = aborted => Err(error),
         }
+    }
+
+    /// Fails if the load has left out objects, and the client requires all. An engine calls it before it changes the data.
+    pub fn check_omissions(&self, omitted: &[String]) -> Result<()> {
+        if self.must_be_complete { require_complete(omitted) } else { Ok(()) }
     }
 
     pub(crate) fn abort(&self, error: ApiError) {

@@ -37,6 +37,27 @@ pub(crate) async fn has(db: &impl Db, app: &AppId, risk: Risk, subject: &str) ->
     exists(db, query, params! { app.as_str(), risk.as_str(), subject }).await
 }
 
+/// The app of a team that has a consent, or else the first that could be given it. Previews come and go, so they are last.
+pub(crate) async fn holder_in_team(
+    db: &impl Db,
+    team: &str,
+    risk: Risk,
+    subject: &str,
+) -> Result<Option<AppId>> {
+    let query = format!(
+        "SELECT id::text AS id FROM apps WHERE team = $1 AND deleted_at IS NULL \
+           AND meta ->> '{}' IS DISTINCT FROM 'true' \
+         ORDER BY NOT EXISTS (SELECT 1 FROM consents WHERE app_id = apps.id AND risk = $2 AND subject = $3 \
+           AND (expires_at IS NULL OR expires_at > now())), meta ->> '{}' IS NOT NULL, name LIMIT 1",
+        controller_api::META_SYSTEM_APP,
+        controller_api::META_PREVIEW_OF
+    );
+    super::first(db, &query, params! { team, risk.as_str(), subject }, |row| {
+        rows::parsed(row, "id")
+    })
+    .await
+}
+
 /// Returns whether the app has the consent, and uses it up if it is single-use.
 pub(crate) async fn take(
     change: &Change<'_>,

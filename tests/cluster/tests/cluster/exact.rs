@@ -61,6 +61,8 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
         let s3 = S3Server::start(store.command(&program), store.ip.into(), "backups").await;
         back_up(&platform, &s3, &identity)?;
 
+        // The stale objects of the collections cannot be created again.
+        platform.flynn(&["-a", APP, "consent", "add", "incomplete-restore", "imported"])?;
         platform.flynn(&["import", "--name", "imported", "--file", &export])?;
         compare(&platform, "imported", &before).await.context("after an import")?;
         if let Some(restic) = Restic::new(&store, &s3, Some(&key_file)).await? {
@@ -110,6 +112,7 @@ fn restore_with_restic(
     restic.run(&format!("restic dump --tag app=django latest /resource-{id} >dump"))?;
     platform.flynn(&["create", "--remote", "", "loaded"])?;
     platform.flynn(&["-a", "loaded", "resource", "add", "postgres"])?;
+    platform.flynn(&["-a", "loaded", "consent", "add", "incomplete-restore"])?;
     let dump = directory.join("dump");
     platform.flynn(&["-a", "loaded", "pg", "restore", "-f", &dump.to_string_lossy()])?;
     let rows = |app| awkward::run(platform, app, &["pg", "psql"], "postgres-fingerprint.sql");

@@ -72,6 +72,14 @@ fn a_backup_and_an_export_of_65511c8a_restore_with_a_stale_trigger_and_a_resized
         let platform = &cluster.platform;
         ensure!(platform.bootstrap_output.contains("stale"), "{}", platform.bootstrap_output);
         check_fixture_apps(platform, JOB_NETWORK).await?;
+        platform.flynn(&[
+            "-a",
+            "store-data",
+            "consent",
+            "add",
+            "incomplete-restore",
+            "imported",
+        ])?;
         platform.flynn(&["import", "--name", "imported", "--file", &export.to_string_lossy()])?;
         for app in ["store-data", "imported"] {
             check_stored_data(platform, app).await?;
@@ -174,8 +182,7 @@ fn a_released_client_imports_the_exports_of_all_versions() {
         import("second", &data("0d0a3d3/export.tar"))?;
         ensure!(platform.sql("second", "SELECT count(*) FROM orders")? == "1000");
         until_page(&platform, "second", "Hello from Flynn").await?;
-        import("third", &data("65511c8a/export.tar"))?;
-        check_stored_data(&platform, "third").await?;
+        // The export of 65511c8a has a stale trigger, and needs a consent that the client of 0.5.0 cannot use.
         import("fourth", &data("1e8f4147/export.tar"))?;
         check_shop(&platform, "fourth", &READABLE).await?;
         import("fifth", &data("ee235db6/export.tar"))?;

@@ -30,6 +30,14 @@ impl ProviderClient {
         Self { http: Self::http_for(http, url), url: url.to_owned() }
     }
 
+    /// A client whose restores and copies fail, and change nothing, if an object of the dump cannot be created. Otherwise
+    /// that is a warning.
+    #[must_use]
+    pub fn requiring_complete_restores(self) -> Self {
+        let separator = if self.url.contains('?') { '&' } else { '?' };
+        Self { url: format!("{}{separator}complete=true", self.url), ..self }
+    }
+
     /// The HTTP client for a provider's URL. One inside the cluster may be under a team's control, and must not
     /// redirect the caller to the platform's services.
     pub fn http_for(http: Client, url: &str) -> Client {

@@ -57,8 +57,10 @@ pub(super) async fn run(
     let loaded = async {
         let mut loader = Loader::connect(provider, database, STAGED, CopyMode::Locked).await?;
         let loaded = progress.abortable(loader.load(&mut archive, selected, progress)).await;
+        let checked =
+            loaded.and_then(|loaded| progress.check_omissions(&loader.warnings).map(|()| loaded));
         warnings.extend(loader.warnings);
-        loaded
+        checked
     };
     let loaded =
         loaded.await.map_err(|error| ApiError { message: error.message + &origin, ..error });

@@ -1,7 +1,7 @@
 //! Checks a dump and runs its statements in a session.
 //!
-//! A routine, view, trigger, event, index or foreign key that cannot be created causes a warning, as does a row that violates
-//! a CHECK. A unique index in a syntax that MariaDB lacks, any other failure, and any change of a value refuse the dump.
+//! A routine, view, trigger, event, index or foreign key that cannot be created is reported as missing, and a row that violates
+//! a CHECK causes a warning. A unique index in a syntax that MariaDB lacks, any other failure, and any change of a value refuse the dump.
 
 mod changes;
 mod databases;
@@ -188,7 +188,7 @@ async fn run(
             return Err(failed(error));
         }
         (Err(error), Some(object)) if is_permanent(&error) => {
-            warnings.push(skipped(&object, &error));
+            warnings.push_missing(skipped(&object, &error));
             return Ok(());
         }
         (Err(error), None) if error.code() == Some(NO_SUCH_TABLE) => {
@@ -204,7 +204,9 @@ async fn run(
             changes::check(session, (line, &table), checks.is_own, warnings).await?;
             for (key, add) in keys {
                 match execute(session, &add, checks.source()).await {
-                    Err(error) if is_permanent(&error) => warnings.push(skipped(&key, &error)),
+                    Err(error) if is_permanent(&error) => {
+                        warnings.push_missing(skipped(&key, &error))
+                    }
                     added => added.map_err(failed)?,
                 }
             }

@@ -69,6 +69,7 @@ impl Databases {
         server.execute(format!("SET wait_timeout = {}", 30 * SLOW.as_secs())).await?;
         let staged = async {
             let objects = self.stage(&mut server, &name, dump, progress, &mut warnings).await?;
+            progress.check_omissions(warnings.missing_objects())?;
             self.check_prepared_transactions(&name).await.map(|()| objects)
         };
         let objects = match staged.await {
@@ -361,7 +362,7 @@ async fn read_objects(
     for name in objects::list(session).await? {
         let object = match Object::read(session, database, &name).await {
             Err(error) if is_permanent(&error) => {
-                warnings.push(not_restored(&name, &excerpt(&error)));
+                warnings.push_missing(not_restored(&name, &excerpt(&error)));
                 continue;
             }
             object => object?,
@@ -370,7 +371,7 @@ async fn read_objects(
         if needed > MAX_DEFINITIONS {
             let limit = MAX_DEFINITIONS >> 20;
             let cause = format!("views, routines, triggers and events are limited to {limit} MiB");
-            warnings.push(not_restored(&name, &cause));
+            warnings.push_missing(not_restored(&name, &cause));
             continue;
         }
         size = needed;

@@ -9,6 +9,8 @@ const MAX_MESSAGE: usize = 300;
 pub(super) struct Warnings {
     kept: Vec<String>,
     omitted: usize,
+    /// The first warnings about objects that were left out.
+    missing_objects: Vec<String>,
 }
 
 impl Warnings {
@@ -22,6 +24,18 @@ impl Warnings {
         } else {
             self.omitted += 1;
         }
+    }
+
+    /// Adds the warning about an object that was left out.
+    pub(super) fn push_missing(&mut self, warning: String) {
+        if self.missing_objects.len() < MAX_COUNT {
+            self.missing_objects.push(warning.clone());
+        }
+        self.push(warning);
+    }
+
+    pub(super) fn missing_objects(&self) -> &[String] {
+        &self.missing_objects
     }
 
     pub(super) fn into_vec(mut self) -> Vec<String> {

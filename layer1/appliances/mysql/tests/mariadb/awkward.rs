@@ -3,6 +3,7 @@
 use std::io::{Seek as _, Write as _};
 
 use appliance_api::provider::{Provisioned, RecreateRequest};
+use appliance_api::transfer::REASON_INCOMPLETE;
 use appliance_driver::Engine as _;
 use kit_tasks::Tasks;
 
@@ -95,6 +96,11 @@ async fn the_collection_survives_every_kind_of_copy() {
     let defaults = "INSERT INTO choices (id) VALUES (9) RETURNING reaction, icon; \
                     INSERT INTO prices () VALUES () RETURNING id";
     assert_eq!(query(&fork, defaults), "👎\t🐘?\n110\n");
+
+    let strict = platform.provider.clone().requiring_complete_restores();
+    let refused = strict.copy(&fork, &app).await.unwrap().finish(|_| {}).await.unwrap_err();
+    assert_eq!(refused.api().unwrap().reason(), Some(REASON_INCOMPLETE), "{refused}");
+    assert_eq!(query(&fork, "SELECT COUNT(*) FROM choices WHERE id = 9"), "1\n");
 
     let all = [&STALE[..], &RESTORED].concat();
     assert_warnings(&platform.restore(&app, &dump).await.unwrap(), &all);

@@ -13,12 +13,13 @@ use super::replay_job;
 use crate::databases::{Connection, Database, Secret};
 use crate::load::Target;
 
-/// Fills an empty database on the server `target` with another one's contents at some time, and returns the warnings.
+/// Fills an empty database on the server `target` with another one's contents at some time, and returns the warnings,
+/// and those of them that are about omitted objects.
 pub(super) async fn restore(
     source: &Context,
     target: &Connection,
     request: &DatabaseRestoreRequest,
-) -> Result<Vec<String>, BackupError> {
+) -> Result<(Vec<String>, Vec<String>), BackupError> {
     let variable = |name: &str| request.into.get(name).cloned().unwrap_or_default();
     let password = Secret(variable("PGPASSWORD"));
     let into = Database { user: variable("PGUSER"), password, name: variable("PGDATABASE") };
@@ -39,7 +40,11 @@ pub(super) async fn restore(
             }
         };
         tokio::select! {
-            report = load => warnings(report?),
+            report = load => {
+                let report = report?;
+                let omitted = report.omitted().to_vec();
+                warnings(report).map(|warnings| (warnings, omitted))
+            }
             error = space::wait_until_exhausted(usable) => Err(no_space(error)),
         }
     };

@@ -205,7 +205,7 @@ impl Session {
             return self.fail(sql, error);
         }
         let cause = self.report.cause(error) + &search_path_hint(error).unwrap_or_default();
-        self.report.warn("not restored", sql, &cause);
+        self.report.skip(sql, &cause);
     }
 
     fn fail(&mut self, sql: &str, error: &tokio_postgres::Error) {

@@ -8,7 +8,7 @@ pub(crate) mod streamed;
 use std::io::{self, Read};
 
 use appliance_api::transfer::REASON_STATEMENT_FAILED;
-use appliance_provider::{ApiError, Result, empty_dump, failure, space};
+use appliance_provider::{ApiError, Progress, Result, empty_dump, failure, space};
 use tokio::sync::oneshot;
 use tokio_postgres::NoTls;
 use tokio_postgres::error::SqlState;
@@ -65,8 +65,10 @@ impl Target<'_> {
         into: &Database,
         input: impl Read + Send + 'static,
         mode: Mode,
+        progress: &Progress,
     ) -> Result<Vec<String>> {
-        self.upload(into, input, mode, Upload::run).await
+        let progress = progress.clone();
+        self.upload(into, input, mode, move |upload| upload.run(progress)).await
     }
 
     /// Runs `work` in a thread of its own.
@@ -75,7 +77,7 @@ impl Target<'_> {
         into: &Database,
         input: impl Read + Send + 'static,
         mode: Mode,
-        work: fn(Upload) -> F,
+        work: impl FnOnce(Upload) -> F + Send + 'static,
     ) -> Result<T> {
         // A database that the disk guard made read-only stays so.
         let options = SESSION_OPTIONS.replace("-c default_transaction_read_only=off", "");
@@ -139,7 +141,7 @@ struct Upload {
 }
 
 impl Upload {
-    async fn run(mut self) -> Result<Vec<String>> {
+    async fn run(mut self, progress: Progress) -> Result<Vec<String>> {
         self.execute(SETUP).await?;
         self.has_settings = self.is_true(HAS_SETTINGS).await?;
         let had_objects = self.is_true(HAS_OBJECTS).await?;
@@ -161,6 +163,7 @@ impl Upload {
         if self.in_pg_dump {
             return Err(ApiError::validation_plain("the dump is truncated"));
         }
+        progress.check_omissions(self.session.report.omitted())?;
         if self.session.in_transaction {
             self.commit(had_objects, hid_tables).await?;
         }
@@ -342,7 +345,7 @@ impl Upload {
         Ok(())
     }
 
-    /// An index, constraint or materialized view that does not fit the rows is a warning.
+    /// An index, constraint or materialized view that does not fit the rows is reported as omitted.
     async fn attempt(&mut self, sql: &str) -> Result<(), tokio_postgres::Error> {
         let result = if sql.starts_with("ALTER TABLE ") && sql.contains(" ADD CONSTRAINT ") {
             self.session.add_constraint(sql.trim_end_matches(';'), None).await

@@ -411,3 +411,30 @@ async fn a_copy_without_rows_needs_neither_its_table_nor_its_columns() {
     assert!(refused.contains("useslargeids"), "{refused}");
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_complete_restore_fails_without_an_index_but_not_without_a_comment() {
+    let mut server = Server::start().await;
+    server.provider = server.provider.clone().requiring_complete_restores();
+    let source = server.create().await;
+    let target = server.create().await;
+    let objects = "CREATE EXTENSION citext; CREATE TABLE users (n int); INSERT INTO users VALUES (1), (2); \
+        GRANT SELECT ON users TO PUBLIC; COMMENT ON SCHEMA public IS 'ours'; \
+        CREATE FUNCTION key(n int) RETURNS int IMMUTABLE RETURN n; CREATE UNIQUE INDEX one ON users (key(n))";
+    run(&source, objects).await;
+    let complete = server.dump(&source).await;
+    run(&source, "CREATE OR REPLACE FUNCTION key(n int) RETURNS int IMMUTABLE RETURN 0").await;
+    let incomplete = server.dump(&source).await;
+
+    for mode in [Merge, Clean, Replace] {
+        server.restore(&target, &complete, mode).await.unwrap();
+        run(&target, "INSERT INTO users VALUES (3)").await;
+        let error = server.restore(&target, &incomplete, mode).await.unwrap_err();
+        assert!(
+            error.contains("completely: not restored: CREATE UNIQUE INDEX one"),
+            "{mode:?}: {error}"
+        );
+        assert_eq!(run(&target, "SELECT count(*) FROM users").await, "3");
+    }
+    server.stop().await;
+}

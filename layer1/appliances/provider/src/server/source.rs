@@ -4,9 +4,9 @@ use std::pin::pin;
 
 use axum::extract::State;
 use axum::response::Response;
-use kit_http::Json;
+use kit_http::{Json, Query};
 
-use super::{Shared, Target};
+use super::{Selection, Shared, Target};
 use crate::transfer::{disconnected, respond};
 use crate::{Provider, Result, Source, SourceCopy, SourceInfo};
 
@@ -20,12 +20,14 @@ pub(super) async fn inspect<P: Provider>(
 /// The copy is aborted instead of dropped, because it must finish a swap and delete staged data.
 pub(super) async fn copy<P: Provider>(
     State(server): Shared<P>,
+    Query(Selection { complete, .. }): Query<Selection>,
     Target(resource): Target,
     Json(request): Json<SourceCopy>,
 ) -> Result<Response> {
     let claim = server.claim(&resource.id, None)?;
-    Ok(respond(&server.tasks.clone(), |frames, progress| async move {
+    Ok(respond(&server.tasks.clone(), |frames, mut progress| async move {
         let _claim = claim;
+        progress.must_be_complete = complete;
         server.check_space(0).await?;
         let mut copy = pin!(server.provider.copy_source(&resource, &request, &progress));
         tokio::select! {

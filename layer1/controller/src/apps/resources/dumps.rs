@@ -13,6 +13,7 @@ use http::HeaderMap;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use kit_http::{ClientError, Query};
 
+use super::completeness::Completeness;
 use super::provisioning::{self, forwarded};
 use super::relay::{self, Endpoint};
 use super::rights::{self, Need};
@@ -24,6 +25,7 @@ use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::request::JsonBody;
 use crate::state::{Backends, Controller};
+use crate::store::change::Change;
 use crate::store::resources::Owned;
 
 /// Deployers can read the data with the credentials in their app's variables anyway.
@@ -61,15 +63,20 @@ pub(crate) async fn restore(
     Query(RestoreOptions { size }): Query<RestoreOptions>,
     body: Body,
 ) -> Result<Response> {
-    let (provider, Owned { resource, .. }) =
+    let (provider, owned) =
         find_of_provider(&controller, &caller, &provider, &id, Need::Owner).await?;
+    let completeness =
+        Completeness::of_resource(&controller.client().await?, &caller, &owned).await?;
+    let resource = owned.resource;
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
     let load = Load::begin(&controller, &resource).await?;
     growth::prepare_for_dump(&controller, &resource, size).await?;
-    let (client, resource) = (client(&controller, &provider).await?, resource.provisioned());
+    let client = completeness.apply(client(&controller, &provider).await?);
+    let resource = resource.provisioned();
     let transfer =
         client.restore(&resource, |request| request.body_stream(body.into_data_stream())).await;
-    relay(provider, transfer).map(|response| load.until_sent(response))
+    let events = transfer.map_err(|error| forwarded(&provider, &error))?.into_events();
+    Ok(load.until_sent(respond(provider, with_consent(controller, completeness, events))))
 }
 
 #[derive(Debug, serde::Deserialize)]
@@ -95,7 +102,10 @@ pub(crate) async fn load(
     audit::note("clean", clean);
     let load = Load::begin(&controller, &owned.resource).await?;
     growth::prepare_for_dump(&controller, &owned.resource, size).await?;
-    let (client, resource) = (client(&controller, &provider).await?, owned.resource.provisioned());
+    let completeness =
+        Completeness::of_resource(&controller.client().await?, &caller, &owned).await?;
+    let client = completeness.apply(client(&controller, &provider).await?);
+    let resource = owned.resource.provisioned();
     let transfer =
         client.load(&resource, clean, |request| request.body_stream(body.into_data_stream())).await;
     if transfer.as_ref().is_err_and(is_unsupported) {
@@ -104,7 +114,8 @@ pub(crate) async fn load(
             provider.name
         )));
     }
-    relay(provider, transfer).map(|response| load.until_sent(response))
+    let events = transfer.map_err(|error| forwarded(&provider, &error))?.into_events();
+    Ok(load.until_sent(respond(provider, with_consent(controller, completeness, events))))
 }
 
 /// `POST /providers/P/resources/:id/copy`
@@ -114,8 +125,10 @@ pub(crate) async fn copy(
     Path((name, id)): Path<(String, String)>,
     JsonBody(CopyRequest { from }): JsonBody<CopyRequest>,
 ) -> Result<Response> {
-    let (provider, Owned { resource, .. }) =
-        find_of_provider(&controller, &caller, &name, &id, Need::Owner).await?;
+    let (provider, owned) = find_of_provider(&controller, &caller, &name, &id, Need::Owner).await?;
+    let completeness =
+        Completeness::of_resource(&controller.client().await?, &caller, &owned).await?;
+    let resource = owned.resource;
     protection::data::check_resource_overwrite(&controller.client().await?, &resource).await?;
     let unknown =
         Error::field("from", format!("{from} is not a resource of provider {}", provider.name));
@@ -125,13 +138,45 @@ pub(crate) async fn copy(
     audit::note("from", &from);
     let load = Load::begin(&controller, &resource).await?;
     growth::ensure_for_copy(&controller, &origin, &source, &resource).await?;
-    let target = endpoint(&controller, &provider, &resource).await?;
-    if origin.url == provider.url {
+    let mut target = endpoint(&controller, &provider, &resource).await?;
+    target.client = completeness.apply(target.client);
+    let events = if origin.url == provider.url {
         let transfer = target.client.copy(&target.resource, &source.provisioned()).await;
-        return relay(provider, transfer).map(|response| load.until_sent(response));
-    }
-    let source = endpoint(&controller, &origin, &source).await?;
-    Ok(load.until_sent(respond(provider, relay::events(source, target))))
+        transfer.map_err(|error| forwarded(&provider, &error))?.into_events().boxed()
+    } else {
+        relay::events(endpoint(&controller, &origin, &source).await?, target)
+    };
+    Ok(load.until_sent(respond(provider, with_consent(controller, completeness, events))))
+}
+
+/// The events of a load, whose refusal names the consent, and whose success uses it up.
+fn with_consent(
+    controller: Controller,
+    completeness: Completeness,
+    events: impl Stream<Item = Result<Event, ClientError>> + Send + 'static,
+) -> impl Stream<Item = Result<Event, ClientError>> + Send + 'static {
+    events.then(move |event| {
+        let controller = controller.clone();
+        let completeness = completeness.clone();
+        async move {
+            let use_up = async {
+                let mut client = controller.client().await?;
+                let change = Change::begin(&mut client).await?;
+                completeness.use_up(&change).await?;
+                Ok::<_, Error>(change.commit().await?)
+            };
+            if matches!(event, Ok(Event::Done { .. }))
+                && !completeness.is_required()
+                && let Err(error) = Box::pin(use_up).await
+            {
+                tracing::warn!(
+                    error = error.message(),
+                    "cannot use up a consent, which will expire"
+                );
+            }
+            event.map_err(|error| completeness.explain(error))
+        }
+    })
 }
 
 /// `provider` is that of the resource's server, and must support dumps.

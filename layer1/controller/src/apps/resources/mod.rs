@@ -2,6 +2,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod backups;
+pub(crate) mod completeness;
 pub(crate) mod copies;
 pub(crate) mod dumps;
 pub(crate) mod engines;

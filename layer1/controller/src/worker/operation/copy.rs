@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use appliance_api::transfer::require_complete;
 use controller_api::{DatabaseRestore, DatabaseRestoreRequest, Provider, Resource};
 use kit_http::{ClientError, encode_component};
 
 use super::call::{CallError, Effect};
 use super::{Failure, Next, RETRIES, Run, Step};
 use crate::apps::resources::backups;
+use crate::apps::resources::completeness::Completeness;
 use crate::apps::resources::servers::growth;
 use crate::apps::resources::{dumps, relay, servers};
 use crate::error::{Error, Result, optional};
@@ -27,23 +29,27 @@ impl Run<'_> {
             Some(id) => Some(store::resources::find(&client, id).await?.resource),
             None => None,
         };
+        let completeness = Completeness::of_app(&client, &app).await?;
         drop(client);
         let id = store::rows::text_of(target.id.as_ref()).unwrap_or_default();
         self.note(format!("Copying the data into resource {id}..."));
         let warnings = match source {
-            Some(source) => self.copy_resource(&provider, &source, &target).await?,
+            Some(source) => self.copy_resource(&provider, &source, &target, &completeness).await?,
             None => {
                 // The data was perhaps smaller at that time, so the restore is tried in any case.
                 if let Err(error) = self.grow_for_backup(&provider, &target).await {
                     self.warn(format!("warning: {}", error.message()));
                 }
-                self.copy_backup(&caller, app.team_name(), &provider, target).await?
+                self.copy_backup(&caller, app.team_name(), &provider, target, &completeness).await?
             }
         };
         for warning in warnings {
             self.warn(format!("warning: {warning}"));
         }
-        Ok(self.save(Next::Stage(Stage::Deploy)).await?)
+        let mut client = self.worker.client().await?;
+        let change = self.begin(&mut client).await?;
+        completeness.use_up(&change).await?;
+        Ok(self.commit(change, Next::Stage(Stage::Deploy)).await?)
     }
 
     /// A repeated copy replaces what an earlier one has loaded.
@@ -52,12 +58,14 @@ impl Run<'_> {
         provider: &Provider,
         source: &Resource,
         target: &Resource,
+        completeness: &Completeness,
     ) -> Step<Vec<String>> {
         let origin = servers::provider_of(self.worker, provider, &source.external_id).await?;
         let located = servers::provider_of(self.worker, provider, &target.external_id).await?;
         growth::ensure_for_copy(&self.worker.0.controller, &origin, source, target).await?;
         let source = dumps::endpoint(self.worker, &origin, source).await?;
-        let target = dumps::endpoint(self.worker, &located, target).await?;
+        let mut target = dumps::endpoint(self.worker, &located, target).await?;
+        target.client = completeness.apply(target.client);
         let copy = async {
             let (dumped, restore) = match origin.url == located.url {
                 true => (Vec::new(), target.client.copy(&target.resource, &source.resource).await?),
@@ -65,7 +73,8 @@ impl Run<'_> {
             };
             Ok::<_, ClientError>([dumped, restore.finish(|_| {}).await?].concat())
         };
-        self.call(async { copy.await.map_err(|error| CallError::new(provider, &error)) }).await
+        let failed = |error| CallError::new(provider, &completeness.explain(error));
+        self.call(async { copy.await.map_err(failed) }).await
     }
 
     /// Grows the target's server for the current size of the database, unless the restore may have begun.
@@ -90,6 +99,7 @@ impl Run<'_> {
         team: &str,
         provider: &Provider,
         target: Resource,
+        completeness: &Completeness,
     ) -> Step<Vec<String>> {
         let (http, request) = (&self.worker.0.http, &self.operation.request);
         let url = backups::url(caller, &provider.name, "restores")?;
@@ -120,7 +130,14 @@ impl Run<'_> {
         loop {
             match http.get_json::<DatabaseRestore>(&status_url).await {
                 Ok(DatabaseRestore { is_finished: false, .. }) => {}
-                Ok(DatabaseRestore { error: None, warnings, .. }) => return Ok(warnings),
+                Ok(DatabaseRestore { error: None, warnings, omitted, .. }) => {
+                    return match require_complete(&omitted) {
+                        Err(incomplete) if completeness.is_required() => {
+                            Err(Failure::Final(completeness.refusal(&incomplete).message))
+                        }
+                        Ok(()) | Err(_) => Ok(warnings),
+                    };
+                }
                 Ok(DatabaseRestore { error: Some(error), .. }) => {
                     return Err(Failure::Final(error));
                 }

@@ -5,17 +5,19 @@
 
 use appliance_api::provider::{Source, SourceCopy};
 use appliance_api::transfer::Event;
-use controller_api::{Provider, Resource};
+use controller_api::{App, Provider, Resource};
 use kit_http::ClientError;
 use kit_units::Bytes;
 
 use super::call::{CallError, Effect};
 use super::{Cancel, Definition, Failure, Next, RETRIES, Run, Step, Unfinished, stage};
+use crate::apps::resources::completeness::Completeness;
 use crate::apps::resources::relay::Endpoint;
 use crate::apps::resources::servers::{self, growth};
 use crate::apps::resources::source_url::SourceUrl;
 use crate::apps::resources::{is_unsupported, provisioning};
 use crate::error::{Error, Result};
+use crate::store;
 use crate::store::operations::Stage;
 
 const COMPLETE: &str =
@@ -52,13 +54,16 @@ impl Run<'_> {
     }
 
     async fn copy_source(&mut self) -> Step {
+        let app = self.target_app().await?;
+        let completeness = Completeness::of_app(&self.worker.client().await?, &app).await?;
         if self.finish_if_copied().await? {
-            return Ok(self.save(Next::Finish).await?);
+            return self.use_up_consents(&completeness).await;
         }
         let request =
             SourceCopy { source: self.source().await?, key: self.operation.report.id.to_string() };
         let (provider, _, Endpoint { client, resource }) = self.destination().await?;
-        let failed = |error| failure(&provider, &error);
+        let client = completeness.apply(client);
+        let failed = |error| failure(&provider, &completeness.explain(error));
         // It fails if another worker has taken over.
         self.save(Next::Continue).await?;
         let mut transfer = client.copy_source(&resource, &request).await.map_err(failed)?;
@@ -84,7 +89,19 @@ impl Run<'_> {
         for warning in warnings {
             self.warn(format!("warning: {warning}"));
         }
-        Ok(self.save(Next::Finish).await?)
+        self.use_up_consents(&completeness).await
+    }
+
+    /// Finishes the operation. A copy that fails keeps them, so that it can be repeated.
+    async fn use_up_consents(&mut self, completeness: &Completeness) -> Step {
+        let mut client = self.worker.client().await?;
+        let change = self.begin(&mut client).await?;
+        completeness.use_up(&change).await?;
+        Ok(self.commit(change, Next::Finish).await?)
+    }
+
+    async fn target_app(&self) -> Result<App> {
+        store::apps::find(&self.worker.client().await?, self.operation.report.app.as_str()).await
     }
 
     async fn check_aborted_copy(&mut self) -> Step {

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::origin::{self, Abortion, Dump};
 use super::{Next, Run, Step, temporary, warning};
+use crate::apps::resources::completeness::Completeness;
 use crate::apps::resources::provisioning::ProviderError;
 use crate::apps::resources::requests::{self, SCRATCH};
 use crate::apps::resources::{dumps, logins, operations, provisioning, servers};
@@ -46,10 +47,31 @@ impl Run<'_> {
         } else {
             let mut client = self.worker.client().await?;
             let change = self.begin(&mut client).await?;
+            for database in &self.operation.progress.plan.databases {
+                if database.entry.as_deref().is_some_and(|entry| entry != Database::EMPTY) {
+                    self.completeness(change.tx(), database).await?.use_up(&change).await?;
+                }
+            }
             self.release_input(&change).await?;
             return Ok(self.commit(change, Next::Stage(Stage::Switch)).await?);
         }
         Ok(self.save(Next::Continue).await?)
+    }
+
+    /// The consent is that of the app that is restored or copied, if the team still has it.
+    async fn completeness(
+        &self,
+        db: &impl kit_pg::GenericClient,
+        database: &Database,
+    ) -> Result<Completeness> {
+        let report = &self.operation.report;
+        if let Some(owner) = &database.owner
+            && let Some(app) = optional(store::apps::find(db, owner.as_str()).await)?
+            && app.team_name() == report.team
+        {
+            return Completeness::of_app(db, &app).await;
+        }
+        Completeness::of_new_app(db, &report.team, &report.target).await
     }
 
     fn database(&mut self, index: usize) -> &mut Database {
@@ -91,7 +113,9 @@ impl Run<'_> {
         index: usize,
     ) -> Step<()> {
         let new = resource.provisioned();
-        let client = dumps::client(self.worker, provider).await?;
+        let database = &self.operation.progress.plan.databases[index];
+        let completeness = self.completeness(&self.worker.client().await?, database).await?;
+        let client = completeness.apply(dumps::client(self.worker, provider).await?);
         let Dump { content, bytes, size, role_settings } = self.open_dump(index).await?;
         let settings = settings_step(role_settings);
         match bytes {
@@ -132,7 +156,10 @@ impl Run<'_> {
         }
         let warnings = warnings.map_err(|error: ClientError| {
             let is_server_error = error.api().is_some_and(|it| it.status().is_server_error());
-            provider_failure(CallError::new(provider, &error), is_server_error)
+            provider_failure(
+                CallError::new(provider, &completeness.explain(error)),
+                is_server_error,
+            )
         })?;
         let name = self.database(index).provider.clone();
         self.warn_of_transfer(&name, warnings);

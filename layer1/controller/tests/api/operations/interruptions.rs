@@ -248,8 +248,15 @@ async fn check_result(world: &World<'_>, app: &str, done: &Operation, context: &
 async fn start_backup_service(cluster: &TestCluster) {
     let (known, provider) =
         (Arc::<Mutex<BTreeSet<String>>>::default(), cluster.provider("postgres").clone());
-    let finished =
-        |id| Json(DatabaseRestore { id, is_finished: true, error: None, warnings: Vec::new() });
+    let finished = |id| {
+        Json(DatabaseRestore {
+            id,
+            is_finished: true,
+            error: None,
+            warnings: Vec::new(),
+            omitted: Vec::new(),
+        })
+    };
     let begun = known.clone();
     let begin = async move |Json(request): Json<DatabaseRestoreRequest>| {
         let target = provider.connect(&request.into["DATABASE_URL"]).unwrap();

@@ -1,5 +1,6 @@
 //! Operations on resources: their results, their rights, and what failures of providers and deployments leave.
 
+mod completeness;
 mod copies;
 mod interruptions;
 mod moves;

@@ -537,3 +537,23 @@ async fn an_app_is_restored_with_its_image_from_a_backup_of_1e8f4147() {
     sizes.sort_unstable();
     assert_eq!(sizes, [334, 678, 4096]);
 }
+
+#[tokio::test]
+async fn another_app_of_the_team_consents_to_the_incomplete_restore_of_a_deleted_one() {
+    let world = World::start().await;
+    let api = world.api();
+    world.shop("shop", &["mysql"]).await;
+    world.back_up().await;
+    world.provider("mysql").omit("the trigger audit");
+    let refusal = async || world.run(&copy("shop")).await.error.unwrap();
+    assert_has(&refusal().await, "`flynn -a shop consent add incomplete-restore`");
+
+    api.delete_app("shop").await.unwrap();
+    assert_has(&refusal().await, "`flynn create --team sales restore-consent`");
+    world.team_app("sales", "blog").await;
+    assert_has(&refusal().await, "`flynn -a blog consent add incomplete-restore shop`");
+    api.add_consent("blog", controller_api::Risk::IncompleteRestore, "shop").await.unwrap();
+    world.restore(&copy("shop")).await;
+    assert_eq!(world.state("shop").await, "web:/data=old mysql=old jobs=1");
+    assert!(api.consents("blog").await.unwrap().is_empty());
+}

@@ -36,7 +36,13 @@ pub(super) fn adapt_table(sql: Vec<u8>, line: u64, warnings: &mut Warnings) -> R
                  without this one the table would accept duplicates; put the unique key on a generated column instead"
             )));
         }
-        warnings.push(format!("line {line} of the dump was skipped: {definition}: {skipped}"));
+        let warning = format!("line {line} of the dump was skipped: {definition}: {skipped}");
+        // A constraint that was not enforced had no effect.
+        if is_functional_key(&code) {
+            warnings.push_missing(warning);
+        } else {
+            warnings.push(warning);
+        }
         if !code.trim_end().ends_with(',')
             && let Some(previous) = kept.last_mut()
         {
