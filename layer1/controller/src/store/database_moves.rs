@@ -1,7 +1,6 @@
 //! What a database's last move has left for its undo, and whether a move's new server is still unused.
 //!
 //! The newest entry of `resources.former_servers` names the server with the old copy. Only that entry has checksums.
-//! An entry with `undone` stands for a copy that an undo has left, whose writes were never copied.
 
 use std::collections::BTreeMap;
 
@@ -64,26 +63,6 @@ pub(crate) async fn set_checksums(
            FROM jsonb_array_elements(former_servers) WITH ORDINALITY AS stays (stay, number)) \
          WHERE id = $1::text::uuid AND former_servers <> '[]'";
     execute(change.tx(), query, &[&resource, &Json(checksums)]).await
-}
-
-/// Records that the last switch was an undo.
-pub(crate) async fn mark_undone(change: &Change<'_>, resource: &str) -> Result<()> {
-    let query = "UPDATE resources SET former_servers = jsonb_set(former_servers, '{0,undone}', 'true') \
-         WHERE id = $1::text::uuid";
-    execute(change.tx(), query, &[&resource]).await
-}
-
-/// Whether the database's latest stay on a server has ended with an undo.
-pub(crate) async fn was_undone(
-    db: &impl Db,
-    resource: &ResourceId,
-    server: Option<&str>,
-) -> Result<bool> {
-    let query = "SELECT 1 FROM (SELECT stay FROM resources, \
-           jsonb_array_elements(former_servers) WITH ORDINALITY AS stays (stay, number) \
-           WHERE id = $1::text::uuid AND stay ->> 'server' IS NOT DISTINCT FROM $2::text \
-           ORDER BY number LIMIT 1) AS latest WHERE stay ? 'undone'";
-    exists(db, query, &[&resource.as_str(), &server]).await
 }
 
 /// Whether the server that the database has last left belongs to another team than its owner.

@@ -14,7 +14,6 @@ use crate::apps::databases;
 use crate::apps::resources::moves;
 use crate::apps::resources::servers::{self, Placement, growth, size};
 use crate::error::{Error, Result};
-use crate::store;
 use crate::store::operations::{Move, Stage};
 use crate::worker::operation::{Failure, Next, Run, Step};
 
@@ -75,37 +74,19 @@ impl Run<'_> {
         Ok(self.save(Next::Stage(Stage::Rehearse)).await?)
     }
 
-    /// A server has one copy of a database, so a move to a former server replaces what `--undo` would return to.
+    /// A server has one copy of a database, so a move to a former server would destroy the old one before it has succeeded.
     async fn check_kept_copy(&mut self, target: &Side, to: &Placement) -> Step<()> {
         if target.kept(self).await?.is_none() {
             return Ok(());
         }
-        let server = server_title(to.name());
-        let id = self.operation.report.resource.as_ref().ok_or(Error::NotFound)?;
-        if store::database_moves::was_undone(&self.worker.client().await?, id, to.name()).await? {
-            let flag = to.name().map(|name| format!(" --server {name}")).unwrap_or_default();
-            return Err(Failure::Final(format!(
-                "the move would replace the copy that an undo has left on {server}, whose writes may exist nowhere \
-                 else: if you no longer need them, delete it with `flynn resource purge {} {}{flag}`",
-                self.operation.report.provider, target.endpoint.resource.id
-            )));
-        }
-        if self.operation.request.dry_run {
-            return Err(Failure::Final(format!(
-                "a rehearsal would replace the old copy of this database that {server} keeps: if you no longer need \
-                 it, delete it with `flynn resource purge`"
-            )));
-        }
-        if self.operation.request.max_pause.is_some() {
-            return Err(Failure::Final(format!(
-                "the move would replace the old copy of this database that {server} keeps, even if --max-pause then \
-                 stops it: if you no longer need that copy, delete it with `flynn resource purge`"
-            )));
-        }
-        self.warn(format!(
-            "The move replaces the old copy of this database that {server} keeps, even if it then fails."
-        ));
-        Ok(())
+        let flag = to.name().map(|name| format!(" --server {name}")).unwrap_or_default();
+        Err(Failure::Final(format!(
+            "the move would replace the old copy of this database that {} keeps: move it to a new server with \
+             --dedicated, or delete that copy with `flynn resource purge {} {}{flag}`",
+            server_title(to.name()),
+            self.operation.report.provider,
+            target.endpoint.resource.id
+        )))
     }
 
     /// `bytes` is the size of the database, and `others` that of the target's databases.

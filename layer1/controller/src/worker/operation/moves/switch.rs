@@ -36,9 +36,6 @@ impl Run<'_> {
         let id = store::rows::text_of(resource.id.as_ref()).unwrap_or_default();
         store::resources::update_env(&change, &id, &resource).await?;
         store::database_moves::set_checksums(&change, &id, checksums).await?;
-        if self.operation.request.undo {
-            store::database_moves::mark_undone(&change, &id).await?;
-        }
         store::resources::announce(&mut change, EventType::Resource, &resource)?;
         // They all lose the database otherwise, so the author needs no role on them.
         let apps = resource.apps.into_iter();

@@ -36,7 +36,7 @@ async fn purge(world: &World<'_>, server: &str) {
 }
 
 #[tokio::test]
-async fn a_move_replaces_an_old_copy_but_not_what_an_undo_has_left() {
+async fn a_move_never_replaces_a_kept_copy() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     cluster.team_server("default", "17").await;
@@ -45,7 +45,6 @@ async fn a_move_replaces_an_old_copy_but_not_what_an_undo_has_left() {
     let complete = async |request: OperationRequest| {
         let done = world.run(&world.owner, &request).await;
         assert_eq!(done.status, Complete, "{done:?}");
-        texts(&done)
     };
     complete(upgrade(&world, "18")).await;
     new.set_data(&world.resource.external_id, NEW);
@@ -59,7 +58,9 @@ async fn a_move_replaces_an_old_copy_but_not_what_an_undo_has_left() {
     purge(&world, &name).await;
     complete(upgrade(&world, "18")).await;
     complete(upgrade(&world, "19")).await;
-    assert!(complete(upgrade(&world, "18")).await.contains("replaces the old copy"));
+    let done = world.run(&world.owner, &upgrade(&world, "18")).await;
+    assert!(done.error.as_ref().is_some_and(|it| it.contains("would replace")), "{done:?}");
+    assert!(is_kept(&world, &new));
 }
 
 #[tokio::test]
@@ -188,8 +189,6 @@ async fn an_undo_is_refused_without_a_usable_old_copy() {
         assert_eq!(world.run(&world.owner, &upgrade(&world, version)).await.status, Complete);
     }
     refuse(OperationRequest { dry_run: true, ..upgrade(&world, "17") }, "would replace").await;
-    let limited = OperationRequest { max_pause: Some(60), ..upgrade(&world, "17") };
-    refuse(limited, "even if --max-pause").await;
     cluster.post("/teams", r#"{"name": "blue"}"#).await.ok();
     cluster.sql("UPDATE apps SET team = 'blue' WHERE name = 'a-owner'").await;
     refuse(undo(&world), "a server of another team").await;
