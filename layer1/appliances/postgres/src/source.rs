@@ -1,12 +1,13 @@
 //! Replaces a database with a verified copy of one outside the cluster.
 //!
-//! The source's server may be hostile. Only `psql` and `pg_dump` talk to it, without this server's credentials, and at
+//! The source's server may be hostile. Only `trust`, `psql` and `pg_dump` talk to it, without this server's credentials, and at
 //! the one address that the controller has checked. The dump is loaded like an uploaded one, in a session of the owner.
 //!
 //! A session holds the dump's snapshot, in which the source computes its own checksums. So the source may take writes,
 //! and its rows are transferred once.
 
 mod session;
+mod trust;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -56,7 +57,8 @@ type Contents = BTreeMap<String, String>;
 
 /// Fails unless the source accepts its credentials, and has a version that can be copied to this server.
 pub(crate) async fn inspect(target: Target<'_>, source: &Source) -> Result<SourceInfo> {
-    let (_, info, _) = open(target, source).await?;
+    let trusted = Box::pin(trust::establish(target.tasks, source)).await?;
+    let (_, info, _) = open(target, &trusted.source).await?;
     Ok(info)
 }
 
@@ -88,7 +90,8 @@ pub(crate) async fn load(
     request: &SourceCopy,
     progress: &Progress,
 ) -> Result<Vec<String>> {
-    let copied = timeout(COPY_TIMEOUT, copy_and_compare(target, into, &request.source, progress));
+    let trusted = Box::pin(trust::establish(target.tasks, &request.source)).await?;
+    let copied = timeout(COPY_TIMEOUT, copy_and_compare(target, into, &trusted.source, progress));
     let warnings = copied.await.map_err(|_| unreadable("the copy takes more than a day"))??;
     let comment =
         format!("COMMENT ON DATABASE \"{}\" IS {}", into.name, literal(&mark(&request.key)));

@@ -80,6 +80,8 @@ pub(crate) struct Progress {
     pub(crate) moving: Option<Move>,
     /// The URL that a restore copies from. That of the request, which is not encrypted, has no credentials.
     pub(crate) source_url: Option<String>,
+    /// The subject of the consent with which that URL's server gets the password although it cannot be verified.
+    pub(crate) accepted_server: Option<String>,
     /// Whether a rotation or a move has yet to search for copies of the old credentials.
     pub(crate) has_unsettled_copies: bool,
     /// The database of a compose project that the operation's resource replaces, and the name of its service.

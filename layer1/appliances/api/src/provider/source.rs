@@ -3,7 +3,10 @@
 use std::fmt;
 use std::net::IpAddr;
 
+use kit_http::ApiError;
 use serde::{Deserialize, Serialize};
+
+const UNVERIFIED: &str = "unverified_server";
 
 /// A database on a server that a user has named.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,10 +19,25 @@ pub struct Source {
     pub user: String,
     pub password: String,
     pub database: String,
-    /// The value of libpq's `sslmode`. Certificates are verified with the system's root certificates.
+    /// The value of libpq's `sslmode` in the URL. The provider may use a stricter one.
     pub ssl_mode: String,
     /// The value of libpq's `channel_binding`.
     pub channel_binding: String,
+    /// The server that gets the password although it cannot be verified, as an [`unverified`](Self::unverified) error names it.
+    #[serde(default)]
+    pub accepted_server: Option<String>,
+}
+
+impl Source {
+    /// The refusal to send the password to a server. `server` is its certificate's fingerprint, or its address without TLS.
+    pub fn unverified(problem: &str, server: &str) -> ApiError {
+        ApiError::validation_plain(problem).with_detail(serde_json::json!({ UNVERIFIED: server }))
+    }
+
+    /// The server that an [`unverified`](Self::unverified) error names.
+    pub fn unverified_server(error: &ApiError) -> Option<&str> {
+        error.detail.as_ref()?.get(UNVERIFIED)?.as_str()
+    }
 }
 
 impl fmt::Debug for Source {

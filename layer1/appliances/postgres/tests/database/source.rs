@@ -5,7 +5,12 @@ use std::time::Duration;
 
 use appliance_api::provider::{Provisioned, Source, SourceCopy};
 use appliance_api::transfer::Transfer;
+use kit_clock::{Clock as _, SystemClock};
+use kit_tls::{Authority, Identity, Validity};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpListener;
 use tokio_postgres::NoTls;
+use tokio_rustls::TlsAcceptor;
 
 use crate::awkward::psql;
 use crate::server::{Server, run};
@@ -25,6 +30,7 @@ fn source(server: &Server, database: &Provisioned) -> Source {
         database: database.env["PGDATABASE"].clone(),
         ssl_mode: "require".to_owned(),
         channel_binding: "prefer".to_owned(),
+        accepted_server: None,
     }
 }
 
@@ -105,6 +111,8 @@ async fn only_a_complete_and_equal_copy_replaces_the_database() {
         assert!(error.contains(cause) && !error.contains(&wrong.password), "{error}");
     }
 
+    Box::pin(check_unverified_servers(&server, &source)).await;
+
     // The lock holds a copy after it has taken its snapshot, and has read the sequence.
     let (writer, connection) =
         tokio_postgres::connect(&heroku.env["DATABASE_URL"], NoTls).await.unwrap();
@@ -167,6 +175,63 @@ async fn only_a_complete_and_equal_copy_replaces_the_database() {
         "{error}"
     );
     server.stop().await;
+}
+
+/// Accepts one connection as a server that asks for the password in clear text. Returns all that it gets in response.
+async fn ask_for_password(listener: &TcpListener, identity: &Identity) -> Vec<u8> {
+    let (mut stream, _) = listener.accept().await.unwrap();
+    stream.read_u64().await.unwrap();
+    stream.write_all(b"S").await.unwrap();
+    let acceptor = TlsAcceptor::from(kit_tls::server_config(identity).unwrap());
+    let exchange = async {
+        let mut stream = acceptor.accept(stream).await?;
+        let length = stream.read_u32().await?;
+        stream.read_exact(&mut vec![0; length as usize - 4]).await?;
+        stream.write_all(b"R\0\0\0\x08\0\0\0\x03").await?;
+        stream.flush().await?;
+        let mut response = Vec::new();
+        stream.read_buf(&mut response).await.map(|_| response)
+    };
+    exchange.await.unwrap_or_default()
+}
+
+async fn check_unverified_servers(server: &Server, real: &Source) {
+    let validity = Validity::starting(SystemClock::start().wall(), Duration::from_secs(3600));
+    let authority = Authority::generate("test", validity).unwrap();
+    let issue = || authority.issue(&["source.invalid"], validity).unwrap();
+    let known = issue();
+    let other = issue();
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    // Returns the server that a refusal names, and whether the password was sent. Each connection gets one certificate.
+    let inspect = async |accepted_server: Option<String>, certificates: &[&Identity]| {
+        let source =
+            Source { port, password: "s3cret".to_owned(), accepted_server, ..real.clone() };
+        let serve = async {
+            let mut received = Vec::new();
+            for identity in certificates {
+                received.extend(ask_for_password(&listener, identity).await);
+            }
+            String::from_utf8_lossy(&received).contains("s3cret")
+        };
+        let both = async { tokio::join!(server.provider.inspect_source(&source), serve) };
+        let (inspected, has_password) = tokio::time::timeout(TIMEOUT, both).await.unwrap();
+        let error = inspected.unwrap_err();
+        (error.api().and_then(Source::unverified_server).map(str::to_owned), has_password)
+    };
+
+    let (fingerprint, has_password) = inspect(None, &[&known]).await;
+    assert!(fingerprint.is_some() && !has_password);
+    let (changed, has_password) = inspect(fingerprint.clone(), &[&other]).await;
+    assert!(changed.is_some() && changed != fingerprint && !has_password);
+    assert_eq!(inspect(fingerprint.clone(), &[&known, &other]).await, (None, false));
+    assert_eq!(inspect(fingerprint, &[&known, &known]).await, (None, true));
+
+    let unencrypted = Source { ssl_mode: "disable".to_owned(), ..real.clone() };
+    let refused = server.provider.inspect_source(&unencrypted).await.unwrap_err();
+    let accepted_server = refused.api().and_then(Source::unverified_server).map(str::to_owned);
+    assert_eq!(accepted_server, Some(format!("unencrypted:source.invalid:{}", real.port)));
+    server.provider.inspect_source(&Source { accepted_server, ..unencrypted }).await.unwrap();
 }
 
 /// The provider reports a conflict until it has released the resource.

@@ -77,6 +77,7 @@ impl SourceUrl {
             database: database.into_owned(),
             ssl_mode: if has_roots { "verify-full" } else { ssl_mode }.to_owned(),
             channel_binding: channel_binding.to_owned(),
+            accepted_server: None,
         };
         Ok(Self { server: server.parse().map_err(refused)?, source })
     }

@@ -5,12 +5,13 @@
 
 use appliance_api::provider::{Source, SourceCopy};
 use appliance_api::transfer::Event;
-use controller_api::{App, Provider, Resource};
+use controller_api::{App, Provider, Resource, Risk};
 use kit_http::ClientError;
 use kit_units::Bytes;
 
 use super::call::{CallError, Effect};
 use super::{Cancel, Definition, Failure, Next, RETRIES, Run, Step, Unfinished, stage};
+use crate::apps::consent;
 use crate::apps::resources::completeness::Completeness;
 use crate::apps::resources::relay::Endpoint;
 use crate::apps::resources::servers::{self, growth};
@@ -39,7 +40,13 @@ impl Run<'_> {
         let source = self.source().await?;
         let (provider, resource, Endpoint { client, .. }) = self.destination().await?;
         let failed = |error| failure(&provider, &error);
-        let info = client.inspect_source(&source).await.map_err(failed)?;
+        let inspected = client.inspect_source(&source).await;
+        if let Some(refusal) = inspected.as_ref().err().and_then(ClientError::api)
+            && let Some(server) = Source::unverified_server(refusal)
+        {
+            return self.accept_server(server, &refusal.message).await;
+        }
+        let info = inspected.map_err(failed)?;
         growth::ensure_for_data(self.controller(), &resource, info.bytes).await?;
         client.check_space(info.bytes).await.map_err(failed)?;
         self.note(format!(
@@ -51,6 +58,21 @@ impl Run<'_> {
         // This postpones the restarts that the server's growth needs.
         self.operation.progress.server = resource.database_service().map(str::to_owned);
         Ok(self.save(Next::Stage(Stage::Copy)).await?)
+    }
+
+    /// Repeats the stage if the app has consented to this server. An operation accepts only one.
+    async fn accept_server(&mut self, server: &str, problem: &str) -> Step {
+        let app = self.target_app().await?;
+        let id = store::apps::id(&app)?;
+        let risk = Risk::UnverifiedServer;
+        let has_consent =
+            store::consents::has(&self.worker.client().await?, &id, risk, server).await?;
+        if !has_consent || self.operation.progress.accepted_server.is_some() {
+            let refusal = consent::refusal(&app, risk, server, problem);
+            return Err(Failure::Final(refusal.message().to_owned()));
+        }
+        self.operation.progress.accepted_server = Some(server.to_owned());
+        Ok(self.save(Next::Continue).await?)
     }
 
     async fn copy_source(&mut self) -> Step {
@@ -97,6 +119,10 @@ impl Run<'_> {
         let mut client = self.worker.client().await?;
         let change = self.begin(&mut client).await?;
         completeness.use_up(&change).await?;
+        if let Some(server) = &self.operation.progress.accepted_server {
+            let app = &self.operation.report.app;
+            store::consents::take(&change, app, Risk::UnverifiedServer, server).await?;
+        }
         Ok(self.commit(change, Next::Finish).await?)
     }
 
@@ -139,7 +165,8 @@ impl Run<'_> {
     async fn source(&self) -> Result<Source> {
         self.authorize(&self.worker.client().await?).await?;
         let url = self.operation.progress.source_url.as_deref().ok_or(Error::NotFound)?;
-        SourceUrl::parse(url)?.resolve(self.controller()).await
+        let source = SourceUrl::parse(url)?.resolve(self.controller()).await?;
+        Ok(Source { accepted_server: self.operation.progress.accepted_server.clone(), ..source })
     }
 
     /// The operation's resource, with the provider of its server.

@@ -1,6 +1,7 @@
 //! A restore from the URL of a database outside the cluster.
 
-use controller_api::{OperationKind, OperationRequest};
+use appliance_api::provider::Source;
+use controller_api::{OperationKind, OperationRequest, Risk};
 use fixture::{Call, SOURCE_DATA, TestCluster};
 use kit_http::ApiError;
 use tokio::net::TcpListener;
@@ -70,6 +71,15 @@ async fn a_source_is_checked_before_anything_is_replaced() {
     fails_with(&url, "not enough free disk space").await;
     world.provider().set_usable_space(1 << 30);
 
+    let unverified =
+        || world.provider().fail_next(Call::InspectSource, Source::unverified("no CA", "AB:CD"));
+    for accepted in ["12:34", "AB:CD"] {
+        unverified();
+        fails_with(&url, "a-owner consent add unverified-server AB:CD`").await;
+        cluster.api().add_consent(&world.owner, Risk::UnverifiedServer, accepted).await.unwrap();
+    }
+    unverified();
+
     let copying = world.provider().pause_before(Call::Restore);
     let request = request(&world, &with("sslmode=verify-full"));
     let started = world.start(&world.owner, &request).await;
@@ -84,6 +94,9 @@ async fn a_source_is_checked_before_anything_is_replaced() {
     assert_eq!(world.follow(started).await.error, None);
     assert_eq!(data(&world), SOURCE_DATA);
     let source = world.provider().last_source().unwrap();
+    assert_eq!(source.accepted_server.as_deref(), Some("AB:CD"));
+    let left = cluster.api().consents(&world.owner).await.unwrap();
+    assert_eq!(Vec::from_iter(left.iter().map(|consent| consent.subject.as_str())), ["12:34"]);
     let sent = [source.user, source.password, source.database, source.ssl_mode];
     assert_eq!(sent, ["ada", "s3cret/", "shop", "verify-full"]);
     assert!(source.address.is_loopback());
