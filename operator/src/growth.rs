@@ -175,8 +175,11 @@ async fn scale(discoverd: &Client, report: &impl Fn(&str)) -> anyhow::Result<()>
             continue;
         }
         let counts = match scaling::scale(&controller, &name).await {
-            // A team's quota must not keep the platform from growing. `doctor` reports the server.
-            Err(error) if is_of_team && scaling::is_refusal(&error) => {
+            // A team's quota or a missing consent must not keep the platform from growing. `doctor` reports the server.
+            Err(error)
+                if (is_of_team && scaling::is_refusal(&error))
+                    || scaling::needs_consent(&error) =>
+            {
                 report(&format!("did not scale {name}: {error:#}"));
                 Ok(controller_api::ProcessCounts::new())
             }

@@ -43,6 +43,12 @@ pub(super) fn is_refusal(error: &anyhow::Error) -> bool {
     matches!(error, Some(kit_http::ClientError::Api { status, error }) if status.is_client_error() && !error.retry)
 }
 
+/// Whether the controller has refused replicas for a MySQL server that several apps share.
+pub(super) fn needs_consent(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<kit_http::ClientError>().and_then(kit_http::ClientError::api);
+    error.and_then(controller_api::ConsentRequired::from_error).is_some()
+}
+
 /// Only process types that have one job and no tags grow: anything else is an operator's choice or an unused engine.
 fn changes(app: &App, formation: &Formation) -> ProcessCounts {
     let mut counts = cluster_counts(app);

@@ -16,6 +16,7 @@ pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<UnsafeApp>>>
     apps.extend(super::releases::django::unsafe_apps(&db).await?);
     apps.extend(super::releases::site_access::unsafe_apps(&db).await?);
     apps.extend(super::routes::inheritance::unsafe_apps(&db).await?);
+    apps.extend(super::resources::servers::isolation::unsafe_apps(&db).await?);
     apps.sort_by(|a, b| a.app.cmp(&b.app));
     Ok(Json(apps))
 }

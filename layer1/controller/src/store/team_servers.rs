@@ -84,6 +84,20 @@ pub(crate) async fn resources(db: &impl Db, server: &str) -> Result<Vec<Resource
     all(db, query, &[&server], |row| rows::parsed(row, "id")).await
 }
 
+/// For each resource on a server, the name of the app that has had it longest. `None` selects the provider's shared server.
+pub(crate) async fn first_apps(
+    db: &impl Db,
+    provider: &str,
+    server: Option<&str>,
+) -> Result<Vec<String>> {
+    let query = "SELECT apps.name FROM resources JOIN providers ON providers.id = provider_id \
+         JOIN apps ON apps.id = coalesce((SELECT app_id FROM app_resources WHERE resource_id = resources.id \
+           ORDER BY app_resources.created_at LIMIT 1), owner_id) \
+         WHERE providers.name = $1 AND server IS NOT DISTINCT FROM $2::text \
+           AND resources.deleted_at IS NULL AND apps.deleted_at IS NULL";
+    all(db, query, params! { provider, server }, |row| rows::text(row, "name")).await
+}
+
 /// The servers of the resources that these apps have. `None` selects all apps.
 pub(crate) async fn used_by(db: &impl Db, apps: Option<Vec<String>>) -> Result<Vec<String>> {
     let query = "SELECT DISTINCT server FROM resources JOIN app_resources ON resource_id = resources.id \

@@ -1,6 +1,7 @@
 //! Database servers of teams: which one a database gets, how it is addressed, and its limits and deletion.
 
 mod growth;
+mod isolation;
 mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};

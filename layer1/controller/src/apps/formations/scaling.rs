@@ -17,7 +17,7 @@ use kit_pg::Client;
 use serde_json::Value;
 
 use crate::apps::autoscaling::changes;
-use crate::apps::protection::scaling as protection;
+use crate::apps::protection::{scaling as protection, shared_mysql};
 use crate::apps::{fields, formations, release_authorization, release_lookup, sizes, volumes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -121,6 +121,7 @@ pub(crate) async fn submit(
             None => protection::counts(change.tx(), &locked, id.as_str()).await?,
         };
         protection::check_scale(change.tx(), hosts, &locked, &before, &request).await?;
+        shared_mysql::check_scale(change.tx(), &locked, &before, &request).await?;
     }
     if let Some(after) =
         request.wanted_processes().filter(|counts| counts.values().any(|count| *count > 1))

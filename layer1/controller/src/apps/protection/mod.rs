@@ -6,6 +6,7 @@ pub(crate) mod data;
 mod keys;
 pub(crate) mod routes;
 pub(crate) mod scaling;
+pub(crate) mod shared_mysql;
 
 use std::collections::BTreeMap;
 

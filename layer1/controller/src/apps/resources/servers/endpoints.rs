@@ -12,6 +12,7 @@ use kit_units::Bytes;
 use super::size::{self, Size};
 use super::{Placement, has_own_providers, names, space};
 use crate::apps::formations::scaling::{self, Kind};
+use crate::apps::protection::shared_mysql;
 use crate::apps::releases::Author;
 use crate::apps::releases::edit::Edit;
 use crate::apps::{quotas, volumes};
@@ -166,6 +167,7 @@ async fn plan(
                 ApiError::conflict("the server has not started yet: try again later").into()
             );
         }
+        shared_mysql::check_replicas(change.tx(), &edit.app).await?;
     }
     let ((memory, disk), (old_memory, old_disk)) = (after.total(), before.total());
     let added = (memory.saturating_sub(old_memory), disk.saturating_sub(old_disk));

@@ -7,6 +7,7 @@
 pub(crate) mod creation;
 pub(crate) mod endpoints;
 pub(crate) mod growth;
+pub(crate) mod isolation;
 pub(crate) mod memory;
 pub(crate) mod names;
 mod options;
@@ -31,6 +32,7 @@ pub(crate) use self::options::{check_options, configure, options_like};
 pub(crate) use self::selection::{select, select_for_copy, select_former, select_target};
 pub(crate) use self::variables::expected_id;
 use super::engines;
+use crate::apps::protection::shared_mysql;
 use crate::error::{Error, Result, optional};
 use crate::state::Backends;
 use crate::store;
@@ -191,7 +193,14 @@ pub(crate) async fn start(
         creation::revive(controller, &server.app).await?;
     }
     let chosen = server.app.meta.get(META_DATABASE_REPLICAS).and_then(|it| it.parse().ok());
-    let replicas = engines::server_count(controller).await?.min(chosen.unwrap_or(u32::MAX)).max(1);
+    let mut replicas =
+        engines::server_count(controller).await?.min(chosen.unwrap_or(u32::MAX)).max(1);
+    // A restored cluster may have more hosts than the original.
+    if replicas > 1
+        && !shared_mysql::allows_replicas(&controller.client().await?, &server.app).await?
+    {
+        replicas = 1;
+    }
     engines::start_app(controller, &server.app, &server.provider, replicas).await?;
     Ok(Some(replicas))
 }

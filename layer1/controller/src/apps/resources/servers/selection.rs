@@ -7,7 +7,8 @@ use kit_pg::GenericClient;
 
 use super::creation::{self, NewServer};
 use super::size::{self, Size};
-use super::{Placement, Server, has_own_providers, options};
+use super::{Placement, Server, has_own_providers, isolation, options};
+use crate::apps::protection::shared_mysql;
 use crate::apps::resources::engines;
 use crate::apps::resources::operations::install_hint;
 use crate::apps::{quotas, releases};
@@ -95,11 +96,32 @@ async fn select_for(
         inherited = options::size_of(&client, server).await?;
     }
     drop(client);
+    let replicas = options.replicas.or(inherited.replicas);
+    let dedicated = options.dedicated
+        || provider.name == shared_mysql::PROVIDER
+            && options.server.is_none()
+            && !owner.is_preview()
+            && would_have_replicas(controller, owner, replicas).await?;
+    let options = &ServerOptions { dedicated, ..options.clone() };
     templates.sort_by_key(|template| std::cmp::Reverse(version_of(template)));
     let request = Request { provider, owner, options, key, purpose, inherited, templates };
     // The audit entry of a request belongs to the change that stores its resource.
     let app = audit_draft::scope(None, Box::pin(request.find_or_create(controller))).await?;
     Ok(Placement::Team(Box::new(Server::new(app, provider))))
+}
+
+/// Whether a MySQL database would have replicas on its team's server, which may not exist yet.
+async fn would_have_replicas(
+    controller: &impl Backends,
+    owner: &App,
+    chosen: Option<u32>,
+) -> Result<bool> {
+    let replicas = match chosen {
+        Some(replicas) => replicas,
+        None => engines::server_count(controller).await?,
+    };
+    Ok(replicas > 1
+        || isolation::has_replicated_server(&controller.client().await?, owner.team_name()).await?)
 }
 
 /// The server that keeps a removed resource. It is not deleted while the resource is being restored.
@@ -186,6 +208,7 @@ impl Request<'_> {
                 Error::field("server", what)
             })?;
             self.check_named(db, &server).await?;
+            isolation::check_new_database(db, &server, self.owner).await?;
             return Ok(Some(server));
         }
         if self.options.dedicated {
