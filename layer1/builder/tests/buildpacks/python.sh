@@ -129,7 +129,6 @@ test_django_settings_are_checked() {
   put settings.py 'DEBUG = True' 'SECRET_KEY = "django-insecure-a"' 'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "data/db"}}'
   check='PATH=$PWD/bin:$PATH; find_app; check_django_settings'
   output=$(FLYNN_VOLUMES=$app/data in_python "$check")
-  contains "$output" 'SECRET_KEY in settings is the one for development'
   lacks "$output" SQLite
   output=$(FLYNN_VOLUMES=$app/media in_python "$check")
   contains "$output" 'SQLite (DATABASES in settings)'
@@ -168,6 +167,22 @@ test_all_django_processes_get_settings_for_production() {
     same "$(django_setting "$names" "FLYNN_SQLITE_DIR=$volume")" "$volume/db $volume/new data/db link :memory:"
     same "$(ls -A "$volume") $(cat "$volume/db")" 'db first'
   done
+}
+
+test_a_generated_django_key_is_reported() {
+  add_package django-6.0
+  mkdir bin
+  ln -s /usr/bin/python3 bin/python
+  put manage.py '("DJANGO_SETTINGS_MODULE", "settings")'
+  put settings.py 'import os' 'SECRET_KEY = os.environ.get("OWN_KEY", "django-insecure-a")'
+  risks='PATH=$PWD/bin:$PATH; : >"$TMPDIR/findings"; find_app; check_django_settings; jq -r .risk "$TMPDIR/findings"'
+  same "$(in_python "$risks")" repository-key
+  same "$(OWN_KEY=own in_python "$risks")" ''
+  same "$(OWN_KEY=django-insecure-b in_python "$risks")" ''
+  echo 'raise ValueError' >>settings.py
+  same "$(in_python "$risks")" repository-key
+  put settings.py 'raise ValueError'
+  same "$(in_python "$risks")" ''
 }
 
 test_only_a_variable_turns_on_the_debugger_of_flask() {

@@ -41,6 +41,12 @@ django_command() {
   fi
 }
 
+# The controller gives a new app the variable that replaces the key.
+report_django_key() { echo '{"risk": "repository-key", "evidence": "SECRET_KEY"}' >>"$TMPDIR/findings"; }
+
+# For settings that the build cannot evaluate.
+guess_django_key() { if code_matches "[\"']django-insecure-"; then report_django_key; fi; }
+
 # Makes all Python processes of the app, including those of the build, use settings that suit production.
 adjust_django_settings() {
   local site=(.venv/lib/python*/site-packages) directories
@@ -53,19 +59,21 @@ adjust_django_settings() {
   echo "import flynn_django_settings; flynn_django_settings.install(*$directories)" >"${site[0]}/flynn_django_settings.pth"
 }
 
-# Warns about settings that do not suit production, as the web process will probably see them.
+# Reports the risks in the settings, as the web process will probably see them.
 check_django_settings() {
   local manage directory file settings facts database
   manage=$(find_manage_py)
-  if [ -z "$manage" ] || ! has_package django || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then return 0; fi
+  has_package django || return 0
+  if [ -z "$manage" ] || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then guess_django_key && return; fi
   directory=$(dirname "$manage")
   file=$directory/$(django_package "$manage")/wsgi.py
   if ${is_server_added:-false} || [ ! -f "$file" ]; then file=$manage; fi
   settings=${DJANGO_SETTINGS_MODULE:-$(django_settings "$file")}
   # Errors in the settings are reported by collectstatic, or when the app starts.
-  facts=$(env -C "$directory" DJANGO_SETTINGS_MODULE="$settings" python - <"$here/lib/django_settings.py" 2>/dev/null) || return 0
+  facts=$(env -C "$directory" DJANGO_SETTINGS_MODULE="$settings" python - <"$here/lib/django_settings.py" 2>/dev/null) ||
+    { guess_django_key && return; }
   if grep -qx generated-key <<<"$facts"; then
-    warn "SECRET_KEY in $settings is the one for development, and whoever can read the repository can forge sessions: read it from a variable"
+    report_django_key
   fi
   database=$(sed -n 's/^sqlite //p' <<<"$facts")
   if [ -z "$database" ] || is_on_volume "$database"; then return 0; fi

@@ -3,10 +3,13 @@
 import importlib
 import os
 
+# The settings may add a committed .env file to them.
+variables = set(os.environ.values())
 settings = importlib.import_module(os.environ["DJANGO_SETTINGS_MODULE"])
 # The settings may have printed an unfinished line.
 print()
-if str(getattr(settings, "SECRET_KEY", "")).startswith("django-insecure-"):
+key = str(getattr(settings, "SECRET_KEY", ""))
+if key.startswith("django-insecure-") and key not in variables:
     print("generated-key")
 database = getattr(settings, "DATABASES", {}).get("default", {})
 name = str(database.get("NAME") or ":memory:")
