@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use askama::Template;
 use axum::extract::{FromRequestParts, Path};
 use axum::response::Html;
-use controller_api::{App, Client, Grant, Role, Whoami};
+use controller_api::{AnyOperation, App, Client, Grant, Role, Whoami};
 use http::request::Parts;
 
 use crate::action::{Fields, Secret};
@@ -89,7 +89,12 @@ impl PublicPage {
     /// The dialog that offers to accept the risk for which the posted form was refused.
     pub(crate) fn consent_dialog(&self) -> Option<ConsentForm<'_>> {
         let error = &self.failure()?.error;
-        Some(ConsentForm::new(self, error.required_consent()?, error.message()))
+        Some(ConsentForm::new(self, error.required_consent()?, Some(error.message())))
+    }
+
+    /// The form that accepts the risk for which an operation has failed.
+    pub(crate) fn consent_form(&self, operation: &AnyOperation) -> Option<ConsentForm<'_>> {
+        Some(ConsentForm::new(self, operation.consent.clone()?, None))
     }
 
     pub(crate) fn draft(&self) -> Option<&str> {

@@ -4,7 +4,7 @@ use kit_ids::OperationId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ComposeStep, MoveProgress, OperationStatus, Timestamp};
+use crate::{ComposeStep, ConsentRequired, MoveProgress, OperationStatus, Timestamp};
 
 /// An operation of any kind: a change of several steps, which continues without its client. It contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,6 +36,9 @@ pub struct AnyOperation {
     pub progress: Option<MoveProgress>,
     /// Why the operation failed. It can have several lines.
     pub error: Option<String>,
+    /// The consent that would have allowed it, if it has failed for lack of one and the caller may give it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<ConsentRequired>,
     pub created_at: Timestamp,
     pub finished_at: Option<Timestamp>,
 }

@@ -87,7 +87,7 @@ pub struct NewConsent {
 ///
 /// Its `Display` is the sentence that ends every refusal. Programs get it as data: a request is refused with
 /// [`error`](Self::error), and a build with [`failure`](Self::failure), which is a [`Failure`] of the kind
-/// [`FailureKind::ConsentRequired`] with this value in [`Failure::consent`].
+/// [`FailureKind::ConsentRequired`] with this value in [`Failure::consent`]. A failed operation has it in `consent`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ConsentRequired {
     /// The name of the app.
@@ -113,6 +113,11 @@ impl ConsentRequired {
     pub fn failure(&self, problem: &str, fix: &str) -> Failure {
         let failure = Failure::new(FailureKind::ConsentRequired, problem, self.after(fix));
         Failure { consent: Some(self.clone()), ..failure }
+    }
+
+    /// Whether a message quotes a refusal that asks for exactly this consent.
+    pub fn is_asked_by(&self, message: &str) -> bool {
+        message.contains(&self.to_string())
     }
 
     fn after(&self, text: &str) -> String {

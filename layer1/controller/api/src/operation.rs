@@ -4,7 +4,7 @@ use kit_ids::{AppId, DeploymentId, OperationId, ReleaseId, ResourceId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{MoveProgress, ServerOptions, Timestamp};
+use crate::{ConsentRequired, MoveProgress, ServerOptions, Timestamp};
 
 crate::names::text_enum! {
     /// What an operation does.
@@ -191,6 +191,9 @@ pub struct Operation {
     pub undo: bool,
     /// Why the operation failed.
     pub error: Option<String>,
+    /// The consent that would have allowed it, if it has failed for lack of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<ConsentRequired>,
     pub created_at: Timestamp,
     pub finished_at: Option<Timestamp>,
 }

@@ -6,7 +6,7 @@ use kit_ids::{HostId, OperationId, VolumeId};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{OperationMessage, OperationStatus, RestoreOrigin, Timestamp};
+use crate::{ConsentRequired, OperationMessage, OperationStatus, RestoreOrigin, Timestamp};
 
 crate::names::text_enum! {
     /// What is restored from a backup.
@@ -251,6 +251,9 @@ pub struct Restore {
     pub messages: Vec<OperationMessage>,
     /// Why the restore failed.
     pub error: Option<String>,
+    /// The consent that would have allowed it, if it has failed for lack of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consent: Option<ConsentRequired>,
     /// A code for that error, if it has one: `statement_failed` if a database has refused its dump.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,

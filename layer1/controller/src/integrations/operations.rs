@@ -98,6 +98,7 @@ impl<'a> Access<'a> {
         if matches!(kind, Kind::Resource(_)) {
             operation.messages.retain(|it| shows_message(&self.apps, it.app.as_ref()));
         }
+        operation.consent.take_if(|consent| role < consent.risk.role());
         if operation.status == OperationStatus::Running {
             operation.canceled_by = cancellations::requester(db, &operation.id).await?;
             operation.can_cancel = role >= role_to_cancel(&kind);

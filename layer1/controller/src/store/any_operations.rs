@@ -1,6 +1,8 @@
 //! Queries across the tables of all kinds of operations.
 
-use controller_api::{AnyOperation, ComposeStep, MoveProgress, OperationStatus, Timestamp};
+use controller_api::{
+    AnyOperation, ComposeStep, ConsentRequired, MoveProgress, OperationStatus, Timestamp,
+};
 use kit_ids::{AppId, GroupId, OperationId};
 use kit_pg::{Json, Row};
 use serde::Deserialize;
@@ -59,6 +61,7 @@ struct Report {
     messages: Vec<ComposeStep>,
     progress: Option<MoveProgress>,
     error: Option<String>,
+    consent: Option<ConsentRequired>,
     created_at: Timestamp,
     finished_at: Option<Timestamp>,
 }
@@ -117,6 +120,7 @@ fn from_row(row: &Row) -> Result<(Kind, AnyOperation)> {
         messages: report.messages,
         progress: report.progress.filter(|_| report.finished_at.is_none()),
         error: report.error,
+        consent: report.consent,
         created_at: report.created_at,
         finished_at: report.finished_at,
     };

@@ -12,14 +12,18 @@ use crate::page::PublicPage;
 pub(crate) struct ConsentForm<'a> {
     form: Form<'a>,
     required: ConsentRequired,
-    /// The message of the refused request.
-    refusal: String,
+    /// The message of a refused request, which opens the form as a dialog. `None` if the page shows the refusal.
+    refusal: Option<String>,
 }
 
 impl HtmlSafe for ConsentForm<'_> {}
 
 impl<'a> ConsentForm<'a> {
-    pub(crate) fn new(page: &'a PublicPage, required: ConsentRequired, refusal: String) -> Self {
+    pub(crate) fn new(
+        page: &'a PublicPage,
+        required: ConsentRequired,
+        refusal: Option<String>,
+    ) -> Self {
         let form = page.form(format!("/apps/{}/consents", super::segment(&required.app)));
         Self { form, required, refusal }
     }

@@ -63,6 +63,15 @@ async fn the_database_of_another_app_is_attached_and_forked() {
     assert_eq!(env["SHARED_URL"], original);
     assert_ne!(env["DATABASE_URL"], original);
     assert!(cluster.provider("postgres").connect(&env["DATABASE_URL"]).is_some());
+
+    cluster.provider("postgres").omit("the index users_email");
+    let fork = actions.iter().find(|path| path.ends_with("/fork")).unwrap();
+    let refused = browser.post(fork, &[("name", "second")]).await;
+    let page = browser.get(&refused.location).await;
+    assert!(page.body.contains("Accept this risk"), "{page:?}");
+    let accepted = browser.post("/apps/staging/consents", &[("risk", &page.field("risk"))]).await;
+    assert_eq!(accepted.status, 303, "{accepted:?}");
+    assert_eq!(browser.post(fork, &[("name", "second")]).await.location, "/apps/staging/data");
 }
 
 #[tokio::test]

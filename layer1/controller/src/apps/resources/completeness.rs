@@ -86,6 +86,11 @@ impl Completeness {
         self.given_by.is_none()
     }
 
+    /// The consent that a refusal asks for, if it can be given without preparation.
+    pub(crate) fn consent(&self) -> Option<ConsentRequired> {
+        self.preparation.is_empty().then(|| self.required.clone())
+    }
+
     /// The client for the load.
     pub(crate) fn apply(&self, client: ProviderClient) -> ProviderClient {
         if self.is_required() { client.requiring_complete_restores() } else { client }

@@ -131,6 +131,7 @@ pub(crate) async fn queue_after(
         dry_run: request.dry_run,
         undo: request.undo,
         error: None,
+        consent: None,
         created_at: Timestamp(chrono::Utc::now()),
         finished_at: None,
     };

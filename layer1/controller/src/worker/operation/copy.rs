@@ -30,6 +30,7 @@ impl Run<'_> {
             None => None,
         };
         let completeness = Completeness::of_app(&client, &app).await?;
+        self.consent = completeness.consent();
         drop(client);
         let id = store::rows::text_of(target.id.as_ref()).unwrap_or_default();
         self.note(format!("Copying the data into resource {id}..."));

@@ -28,7 +28,7 @@ mod source;
 mod switch;
 mod undo;
 
-use controller_api::{App, OperationKind, OperationMessage, Provider};
+use controller_api::{App, ConsentRequired, OperationKind, OperationMessage, Provider};
 use kit_ids::OperationId;
 use kit_pg::GenericClient;
 
@@ -113,6 +113,10 @@ impl Operation for Unfinished {
 
     fn author(&self) -> (&Principal, &str) {
         (&self.principal, &self.report.author)
+    }
+
+    fn require(&mut self, consent: ConsentRequired) {
+        self.report.consent = Some(consent);
     }
 
     fn fields(&mut self) -> Fields<'_> {

@@ -5,13 +5,12 @@
 
 use appliance_api::provider::{Source, SourceCopy};
 use appliance_api::transfer::Event;
-use controller_api::{App, Provider, Resource, Risk};
+use controller_api::{App, ConsentRequired, Provider, Resource, Risk};
 use kit_http::ClientError;
 use kit_units::Bytes;
 
 use super::call::{CallError, Effect};
 use super::{Cancel, Definition, Failure, Next, RETRIES, Run, Step, Unfinished, stage};
-use crate::apps::consent;
 use crate::apps::resources::completeness::Completeness;
 use crate::apps::resources::relay::Endpoint;
 use crate::apps::resources::servers::{self, growth};
@@ -68,8 +67,10 @@ impl Run<'_> {
         let has_consent =
             store::consents::has(&self.worker.client().await?, &id, risk, server).await?;
         if !has_consent || self.operation.progress.accepted_server.is_some() {
-            let refusal = consent::refusal(&app, risk, server, problem);
-            return Err(Failure::Final(refusal.message().to_owned()));
+            let required = ConsentRequired { app: app.name, risk, subject: server.to_owned() };
+            let refusal = required.error(problem);
+            self.consent = Some(required);
+            return Err(Failure::Final(refusal.message));
         }
         self.operation.progress.accepted_server = Some(server.to_owned());
         Ok(self.save(Next::Continue).await?)
@@ -78,6 +79,7 @@ impl Run<'_> {
     async fn copy_source(&mut self) -> Step {
         let app = self.target_app().await?;
         let completeness = Completeness::of_app(&self.worker.client().await?, &app).await?;
+        self.consent = completeness.consent();
         if self.finish_if_copied().await? {
             return self.use_up_consents(&completeness).await;
         }

@@ -115,6 +115,7 @@ impl Run<'_> {
         let new = resource.provisioned();
         let database = &self.operation.progress.plan.databases[index];
         let completeness = self.completeness(&self.worker.client().await?, database).await?;
+        self.consent = completeness.consent();
         let client = completeness.apply(dumps::client(self.worker, provider).await?);
         let Dump { content, bytes, size, role_settings } = self.open_dump(index).await?;
         let settings = settings_step(role_settings);

@@ -40,7 +40,7 @@ mod volumes;
 
 use std::time::Duration;
 
-use controller_api::OperationMessage;
+use controller_api::{ConsentRequired, OperationMessage};
 use kit_ids::OperationId;
 use kit_pg::GenericClient;
 
@@ -114,6 +114,10 @@ impl Operation for Unfinished {
 
     fn author(&self) -> (&Principal, &str) {
         (&self.principal, &self.report.author)
+    }
+
+    fn require(&mut self, consent: ConsentRequired) {
+        self.report.consent = Some(consent);
     }
 
     fn fields(&mut self) -> Fields<'_> {

@@ -11,7 +11,7 @@ mod stage;
 
 use std::time::Duration;
 
-use controller_api::{OperationMessage, OperationStatus, Timestamp};
+use controller_api::{ConsentRequired, OperationMessage, OperationStatus, Timestamp};
 use kit_ids::OperationId;
 use kit_pg::{Client, GenericClient};
 use tracing::Instrument as _;
@@ -49,6 +49,8 @@ pub(super) struct Run<'a, O: Operation> {
     pub(super) canceled_by: Option<String>,
     /// What the step is changing. If the step fails, the stage's undo still sees it.
     pub(super) subject: String,
+    /// The consent without which the step may be refused. It is reported if the failure asks for it.
+    pub(super) consent: Option<ConsentRequired>,
     claim: &'a Claim,
     id: &'a OperationId,
 }
@@ -65,8 +67,16 @@ pub(super) async fn perform<O: Operation>(
         let Some(operation) = O::load(&client, id).await? else { break };
         let canceled_by = cancellations::requester(&client, id).await?;
         drop(client);
-        let mut run =
-            Run { worker, input, operation, canceled_by, subject: String::new(), claim, id };
+        let mut run = Run {
+            worker,
+            input,
+            operation,
+            canceled_by,
+            subject: String::new(),
+            consent: None,
+            claim,
+            id,
+        };
         if has_succeeded {
             *run.operation.fields().attempts = 0;
         }
@@ -163,6 +173,9 @@ impl<'a, O: Operation> Run<'a, O> {
         *self.operation.fields().attempts = 0;
         if cancel == Cancel::TooLate {
             self.fail_cancellation();
+        }
+        if let Some(consent) = self.consent.take_if(|consent| consent.is_asked_by(&cause)) {
+            self.operation.require(consent);
         }
         let next = undo(self, &truncated(&cause));
         self.commit(change, next).await

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::{OperationMessage, OperationStatus, Timestamp};
+use controller_api::{ConsentRequired, OperationMessage, OperationStatus, Timestamp};
 use futures_util::future::BoxFuture;
 use kit_ids::OperationId;
 use kit_pg::GenericClient;
@@ -48,6 +48,8 @@ pub(in crate::worker) trait Operation: Sized + Send + Sync {
     fn error(&self) -> Option<String>;
     fn author(&self) -> (&Principal, &str);
     fn fields(&mut self) -> Fields<'_>;
+    /// Records the consent for lack of which it fails. Only the kinds that set [`Run::consent`] need to.
+    fn require(&mut self, _: ConsentRequired) {}
 }
 
 /// The stored values that only the runner changes.

@@ -179,6 +179,7 @@ pub(crate) fn new_report(
 ) -> Restore {
     Restore {
         reason: None,
+        consent: None,
         failed_job: None,
         undoes: None,
         undoable_until: None,
