@@ -1,6 +1,6 @@
 //! What a project does not expose unless it is told to.
 
-use controller_api::{ComposeFile, ComposeRequest, ComposeSource, HttpSettings, Risk, Route};
+use controller_api::{ComposeFile, ComposeRequest, ComposeSource, Risk};
 
 use super::world::{World, refusals, source, steps, up};
 
@@ -56,8 +56,9 @@ async fn a_templates_route_has_its_password_until_the_user_removes_it() {
     let command = "flynn -a shop-web route update shop-web.example.test --remove-user admin";
     assert!(steps.contains(command) && !steps.contains(password.as_str()), "{steps}");
 
-    let open = Route { settings: Some(HttpSettings::default()), ..route };
-    api.update_route("shop-web", &open).await.unwrap();
+    let mut open = serde_json::to_value(&route).unwrap();
+    open["settings"]["users"] = serde_json::json!([]);
+    api.update_route_from("shop-web", route.kind, &route.id.unwrap(), &open).await.unwrap();
     world.apply(&at("news.test")).await;
     let route = api.app_routes("shop-web").await.unwrap().remove(0);
     assert!(!route.settings.unwrap_or_default().restricts_access());
