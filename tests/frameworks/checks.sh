@@ -65,6 +65,20 @@ expect_row() {
   done
 }
 
+# Usage: expect_lasting_row PATH TEXT [CURL_OPTION...]. The page shows a row, which must outlast whatever replaces the job.
+expect_lasting_row() {
+  local event
+  for event in write push variable restart; do
+    case $event in
+      push) commit_changed_file && push_commit ;;
+      variable) flynn env set "CHANGED=$RANDOM" ;;
+      restart) flynn restart ;;
+    esac
+    request "$1" "${@:3}"
+    expect_response "after the $event, $1" "$2"
+  done
+}
+
 web_processes() {
   # shellcheck disable=SC2016 # the job's shell expands it
   flynn exec web -- bash -c 'for file in /proc/[0-9]*/cmdline; do tr "\0" " " <"$file"; echo; done 2>/dev/null'

@@ -144,7 +144,7 @@ build_assets() {
   fi
 }
 
-# Prints the output of bin/release for a default web command. Call it in the app's directory.
+# Usage: print_release WEB_COMMAND [RELEASE_COMMAND]. Prints the output of bin/release. Call it in the app's directory.
 print_release() {
   if [ -n "$1" ]; then
     if [ ! -f Procfile ]; then
@@ -153,6 +153,7 @@ print_release() {
       echo "The Procfile has no web process, so the default runs: $1" >&2
     fi
     printf -- '---\ndefault_process_types:\n  web: %s\n' "$(jq -n --arg command "$1" '$command')"
+    [ -z "${2:-}" ] || printf '  release: %s\n' "$(jq -n --arg command "$2" '$command')"
   else
     printf -- '--- {}\n'
   fi

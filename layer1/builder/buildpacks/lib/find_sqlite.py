@@ -1,32 +1,53 @@
-"""Prints why the app in the working directory seems to use SQLite in production, or nothing.
+"""Reports the SQLite databases that the app in the working directory uses in production.
 
-The app's variables are in the environment. Django's settings are code, so the Python buildpack evaluates them instead.
+Usage: find_sqlite.py TOP [EVIDENCE PATH]. TOP is the slug's root, and the app's variables are in the environment.
+Django's settings are code, so the Python buildpack evaluates them and passes each path.
+
+Each database becomes a finding in $TMPDIR/findings. If a job can link it to the volume, it is also printed for
+keep_sqlite.py. A wrong path would lose data, so a path that is not certain is reported as unknown.
 """
 
 import json
 import os
 import re
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import tomllib
 
-SERVER_URL = re.compile(r"(jdbc:)?(postgres(ql)?|mysql2?|mariadb|trilogy|mssql|sqlserver|libsql)(\+\w+)?://")
-FILE_URL = r"sqlite3?(\+\w+)?:/{2,3}(?!/?:memory:)[\w./{]"
-# Drivers and URLs in source files, by the file's ending.
-SOURCE_PATTERNS = {
-    ".py": re.compile(rf"^[^#\n]*({FILE_URL}|sqlite3?\.connect\((?!\s*.:memory:))", re.MULTILINE),
-    ".go": re.compile(r'"(github\.com/(mattn|ncruces|glebarez)/(go-)?sqlite3?|(modernc\.org|gorm\.io/driver)/sqlite)[/"]'),
-    ".prisma": re.compile(r'^\s*provider\s*=\s*"sqlite"', re.MULTILINE),
-    ".ts": re.compile(r"""from ["'](bun|node):sqlite["']"""),
-    ".js": re.compile(r"""(from |require\()["'](bun|node):sqlite["']"""),
+VOLUME = "/var/lib/sqlite"
+SERVER_URL = re.compile(r"(jdbc:)?(postgres(ql)?|mysql2?|mariadb|trilogy|mssql|sqlserver|libsql|mongodb)(\+\w+)?://")
+SERVER_VARIABLES = ("DB_HOST", "PGHOST", "TURSO_DATABASE_URL")
+SQLITE_URL = r"(?:jdbc:)?sqlite3?(?:\+\w+)?:"
+DATABASE_VARIABLE = re.compile(r"(\w+_)?(DATABASE|DB|SQLITE3?)(_(URL|URI|PATH|FILE|FILE_?NAME))?")
+NOT_WRITTEN = re.compile(r":memory:|mode=(memory|ro\b)|read[oO]nly: *true")
+LITERAL = r"""["'`]([\w./:?=&+-]+)["'`]"""
+JAVASCRIPT = (".js", ".mjs", ".cjs", ".jsx", ".ts", ".mts", ".tsx")
+# What precedes the location in a call that opens a database.
+CALLS = {
+    ".py": r"sqlite3?\.connect\(",
+    ".go": r'(?:Open|Connect)\("sqlite3?",|sqlite\.Open\(',
+    ".js": r"new (?:sqlite3\.)?Database(?:Sync)?\(",
 }
+IMPORTS = re.compile(
+    r"""["'](bun|node):sqlite["']|"""
+    r'"(github\.com/(mattn|ncruces|glebarez)/(go-)?sqlite3?|(modernc\.org|gorm\.io/driver)/sqlite)[/"]'
+)
 SKIPPED = re.compile(
     r"\..*|(.*[._-])?(tests?|spec|dev|development|local)([._-].*)?|conftest\.py|e2e|docs?|examples?|scripts|"
     r"node_modules|vendor|venv|site-packages|public|static"
 )
 MAX_FILES = 5000
+MAX_DATABASES = 16
+MAX_PATHS = 8
+
+
+class Database(NamedTuple):
+    evidence: str
+    # The absolute paths at which a job may open it, the most likely one first. Empty if they are unknown.
+    paths: tuple[str, ...] = ()
 
 
 def read(name: str | Path) -> str:
@@ -37,6 +58,11 @@ def read(name: str | Path) -> str:
         return ""
 
 
+def read_code(name: str | Path) -> str:
+    """Leaves out the lines that are comments."""
+    return re.sub(r"(?m)^[ \t]*(#|//|/?\*).*\n?", "", read(name))
+
+
 def table(name: str, parse: Callable[[str], Any], *keys: str) -> Any:
     """A member of a manifest, which is empty if it is missing. The buildpacks report invalid manifests."""
     try:
@@ -45,89 +71,197 @@ def table(name: str, parse: Callable[[str], Any], *keys: str) -> Any:
             value = value[key]
     except (ValueError, KeyError, TypeError):
         return {}
-    return value if isinstance(value, dict | list) else {}
+    return value if isinstance(value, dict) else {}
 
 
-def in_variables() -> Iterator[str]:
-    for name, value in sorted(os.environ.items()):
-        if re.match(rf"{FILE_URL}|jdbc:sqlite:(?!:memory:)", value) or (name == "DATABASE_URL" and value.startswith("file:")):
-            yield f"the variable {name}"
-
-
-def in_node() -> Iterator[str]:
-    dependencies = table("package.json", json.loads, "dependencies")
-    # Nuxt Content fills its database from files.
-    if "@nuxt/content" not in dependencies:
-        drivers = ("better-sqlite3", "sqlite3", "libsql", "@libsql/client")
-        yield from (f"{name} in package.json" for name in drivers if name in dependencies)
-
-
-def in_python() -> Iterator[str]:
-    if re.search(r"^aiosqlite\b", read("requirements.txt"), re.MULTILINE) and "# via" not in read("requirements.txt"):
-        yield "aiosqlite in requirements.txt"
-    if any(str(name).startswith("aiosqlite") for name in table("pyproject.toml", tomllib.loads, "project", "dependencies")):
-        yield "aiosqlite in pyproject.toml"
-
-
-def in_ruby() -> Iterator[str]:
-    if settings := re.sub(r"(?m)^\s*#.*", "", read("config/database.yml")):
-        sections = re.split(r"(?m)^(?=\w+:)", settings)
-        production = "".join(section for section in sections if section.startswith("production:"))
-        anchors = re.findall(r"\*(\w+)", production)
-        inherited = "".join(section for section in sections if any(f"&{anchor}" in section for anchor in anchors))
-        if re.findall(r"adapter:\s*(\w+)", production + inherited)[:1] == ["sqlite3"]:
-            yield "production in config/database.yml"
-        return
-    gems = re.sub(r"(?ms)^group\b(?![^\n]*production).*?^end", "", read("Gemfile"))
-    if re.search(r"""(?m)^\s*gem ["']sqlite3["'](?!.*(development|test))""", gems):
-        yield "sqlite3 in Gemfile"
-
-
-def in_laravel() -> Iterator[str]:
-    default = re.search(r"'default'\s*=>\s*env\('DB_CONNECTION',\s*'(\w+)'", read("config/database.php"))
-    if default and (os.environ.get("DB_CONNECTION") or default[1]) == "sqlite":
-        yield "the default connection in config/database.php"
-
-
-def in_rust() -> Iterator[str]:
-    dependencies = table("Cargo.toml", tomllib.loads, "dependencies")
-    for name in dependencies:
-        if re.search(r"^(ru)?sqlite |^libsql |^(sqlx|diesel|sea-orm) .*sqlite'", f"{name} {dependencies[name]}"):
-            yield f"{name} in Cargo.toml"
-
-
-def in_java() -> Iterator[str]:
-    for dependency in re.findall(r"(?s)<dependency>.*?</dependency>", re.sub(r"(?s)<!--.*?-->", "", read("pom.xml"))):
-        if ">sqlite-jdbc<" in dependency and ">test<" not in dependency:
-            yield "sqlite-jdbc in pom.xml"
-    for name in ("build.gradle", "build.gradle.kts"):
-        if re.search(r"(?m)^\s*(implementation|runtimeOnly|api)\b.*sqlite-jdbc", read(name)):
-            yield f"sqlite-jdbc in {name}"
-
-
-def in_sources() -> Iterator[str]:
-    is_django = Path("manage.py").exists() or any(Path().glob("*/manage.py"))
-    count = 0
+def read_sources() -> dict[Path, str]:
+    sources: dict[Path, str] = {}
     for directory, directories, names in os.walk("."):
         directories[:] = sorted(name for name in directories if not SKIPPED.fullmatch(name))
         for path in (Path(directory, name) for name in sorted(names) if not SKIPPED.fullmatch(name)):
-            pattern = SOURCE_PATTERNS.get(path.suffix)
-            if not pattern or (is_django and path.suffix == ".py") or not path.is_file():
+            if path.suffix in (".py", ".go", ".prisma", *JAVASCRIPT) and path.is_file():
+                text = read_code(path)
+                sources[path] = text if "sqlite" in text or "Flask" in text else ""
+            if len(sources) == MAX_FILES:
+                return sources
+    return sources
+
+
+def first_argument(arguments: str, source: str) -> str | None:
+    """The value of a literal, or of a constant in the same file."""
+    if literal := re.match(rf"\s*{LITERAL}\s*[,)]", arguments):
+        return literal[1]
+    name = re.match(r"\s*(\w+)\s*[,)]", arguments)
+    values = re.findall(rf"(?m)\b{name[1]}(?:: *\w+)? *:?=(?!=)(.*)", source) if name else []
+    literal = re.fullmatch(rf"\s*{LITERAL};?\s*", values[0]) if len(values) == 1 else None
+    return literal[1] if literal else None
+
+
+class Project:
+    def __init__(self, top: str) -> None:
+        self.top = top
+        self.sources = read_sources()
+        self.is_django = Path("manage.py").exists() or any(Path().glob("*/manage.py"))
+        # With a database server, SQLite is the fallback for development.
+        self.has_server = any(SERVER_URL.match(value) or name in SERVER_VARIABLES for name, value in os.environ.items())
+        dotenv = read(".env") + "\n" + read(".env.production")
+        self.variables = dict(re.findall(r"""(?m)^(?:export +)?(\w+) *= *["']?([^"'\s]*)""", dotenv)) | dict(os.environ)
+        schemas = (path for path, text in self.sources.items() if re.search(r'(?m)^\s*provider\s*=\s*"sqlite"', text))
+        schemas = (path for path in schemas if path.suffix == ".prisma")
+        self.prisma_schema = min(schemas, key=lambda path: len(path.parts), default=None)
+
+    def changes_directory(self) -> bool:
+        commands = read("Procfile") + str(re.findall(r'"start(?::prod)?" *:.*', read("package.json")))
+        return not self.is_django and bool(re.search(r"\bcd |--(chdir|prefix|cwd|filter|workspace)\b", commands))
+
+    def url_directories(self) -> list[Path]:
+        """The directories to which a URL's path may be relative, the most likely one first."""
+        if self.prisma_schema and re.search(r"(?m)^\s*url\s*=", self.sources[self.prisma_schema]):
+            return [self.prisma_schema.parent, Path()]
+        if any("flask_sqlalchemy" in text for text in self.sources.values()):
+            parents = sorted({parent for path, text in self.sources.items() if "Flask(" in text for parent in path.parents})
+            return [Path("instance"), Path(), *(parent / name for parent in parents for name in ("instance", ""))]
+        return [Path()]
+
+    def locate(self, evidence: str, location: str | None) -> Iterator[Database]:
+        """`location` is a path or a URL. A database that is in memory or read-only is left out."""
+        if location and (NOT_WRITTEN.search(location) or re.fullmatch(rf"{SQLITE_URL}/*", location)):
+            return
+        path = (location or "").partition("?")[0].replace("%kernel.project_dir%", os.getcwd())
+        # For SQLAlchemy, Django and Doctrine, the third slash is not part of the path.
+        manifests = ("requirements.txt", "pyproject.toml", "Pipfile", "composer.json")
+        slashes = "///?" if any(map(os.path.exists, manifests)) else "//"
+        path, is_url = re.subn(rf"^({SQLITE_URL}({slashes})?|file:(//)?)", "", path)
+        if not re.fullmatch(r"[\w./ -]{1,200}", path) or (not os.path.isabs(path) and self.changes_directory()):
+            yield Database(evidence)
+            return
+        paths = [os.path.abspath(directory / path) for directory in (self.url_directories() if is_url else [Path()])]
+        in_slug = [path for path in paths if Path(path).is_relative_to(self.top)]
+        yield Database(evidence, tuple(dict.fromkeys(in_slug or paths[:1]))[:MAX_PATHS])
+
+    def in_variables(self) -> Iterator[Database]:
+        for name, value in sorted((dict(os.environ) if self.has_server else self.variables).items()):
+            is_file = DATABASE_VARIABLE.fullmatch(name) and re.fullmatch(r"file:.+|[^:]+\.(db|sqlite3?)", value)
+            if (is_file or re.match(SQLITE_URL, value)) and "TEST" not in name.split("_"):
+                yield from self.locate(f"the variable {name}", value)
+
+    def in_prisma(self) -> Iterator[Database]:
+        if schema := self.prisma_schema:
+            settings = self.sources[schema] + read_code("prisma.config.ts")
+            if url := re.search(r"""\burl\s*[=:]\s*["'](file:[^"']+)""", settings):
+                yield from self.locate(f"see {schema}", url[1])
+
+    def in_adonis(self) -> Iterator[Database]:
+        settings = read_code("config/database.ts")
+        name = re.search(rf"filename: *app\.tmpPath\({LITERAL}\)", settings)
+        if name and (not self.has_server or re.search(r"connection: *.sqlite", settings)):
+            # The server runs in the build's output, and a command may run in the sources.
+            yield Database("config/database.ts", tuple(os.path.abspath(f"{root}/tmp/{name[1]}") for root in ("build", ".")))
+
+    def in_strapi(self) -> Iterator[Database]:
+        for file in ("config/database.ts", "config/database.js"):
+            defaults = dict(re.findall(rf"env\(.(\w+)., *{LITERAL}", read_code(file))) | self.variables
+            if "DATABASE_FILENAME" in read_code(file) and defaults.get("DATABASE_CLIENT") == "sqlite":
+                yield from self.locate(file, defaults.get("DATABASE_FILENAME"))
+
+    def in_rails(self) -> Iterator[Database]:
+        sections = re.split(r"(?m)^(?=\w+:)", read_code("config/database.yml"))
+        environment = self.variables.get("RAILS_ENV", "production")
+        own = "".join(section for section in sections if section.startswith(f"{environment}:"))
+        blocks = dict(re.findall(r"(?m)^  (\w+):.*\n((?: {3}.*\n?|\n)*)", own))
+        for name, block in (blocks if "primary" in blocks else {"primary": own}).items():
+            anchors = re.findall(r"\*(\w+)", block)
+            text = block + "".join(section for section in sections if any(f"&{anchor}" in section for anchor in anchors))
+            settings = dict(reversed(re.findall(r"""(?m)^ +(\w+): *["']?(.*?)["']? *(?: #.*)?$""", text)))
+            variables = {f"{name.upper()}_DATABASE_URL", "DATABASE_URL" if name == "primary" else ""}
+            has_url = variables & set(os.environ) or ("url" in settings and self.has_server)
+            if settings.get("adapter") == "sqlite3" and not has_url:
+                yield from self.locate("config/database.yml", settings.get("database"))
+
+    def in_laravel(self) -> Iterator[Database]:
+        default = re.search(r"'default'\s*=>\s*env\('DB_CONNECTION',\s*'(\w+)'", read("config/database.php"))
+        if not default or self.variables.get("DB_CONNECTION", default[1]) != "sqlite" or "DB_URL" in self.variables:
+            return
+        file = self.variables.get("DB_DATABASE", "database/database.sqlite")
+        # Otherwise laravel-profile.sh points the app to its server.
+        if not self.has_server or "DB_CONNECTION" in self.variables or os.path.lexists(file):
+            yield from self.locate("config/database.php", file)
+
+    def drivers(self) -> Iterator[str]:
+        """The direct production dependencies. Python has a driver anyway, and its lists include indirect ones."""
+        packages = table("package.json", json.loads, "dependencies")
+        # Nuxt Content fills its database from files.
+        if "@nuxt/content" not in packages:
+            drivers = ("better-sqlite3", "sqlite3", "libsql", "@libsql/client")
+            yield from (f"{name} in package.json" for name in drivers if name in packages)
+        gems = re.sub(r"(?ms)^group\b(?![^\n]*production).*?^end", "", read("Gemfile"))
+        if re.search(r"""(?m)^\s*gem ["']sqlite3["'](?!.*(development|test))""", gems) and not read("config/database.yml"):
+            yield "sqlite3 in Gemfile"
+        crates = table("Cargo.toml", tomllib.loads, "dependencies")
+        for name in crates:
+            if re.search(r"^(ru)?sqlite |^libsql |^(sqlx|diesel|sea-orm) .*sqlite'", f"{name} {crates[name]}"):
+                yield f"{name} in Cargo.toml"
+        for dependency in re.findall(r"(?s)<dependency>.*?</dependency>", re.sub(r"(?s)<!--.*?-->", "", read("pom.xml"))):
+            if ">sqlite-jdbc<" in dependency and ">test<" not in dependency:
+                yield "sqlite-jdbc in pom.xml"
+        for name in ("build.gradle", "build.gradle.kts"):
+            if re.search(r"(?m)^\s*(implementation|runtimeOnly|api)\b.*sqlite-jdbc", read(name)):
+                yield f"sqlite-jdbc in {name}"
+        if self.prisma_schema:
+            yield f"see {self.prisma_schema}"
+        yield from (f"see {path}" for path, text in self.sources.items() if IMPORTS.search(text))
+
+    def calls(self, has_driver: bool) -> Iterator[tuple[str, str | None]]:
+        """The places in the code that open a database, each with its location if that is a constant."""
+        for path, text in self.sources.items():
+            if "sqlite" not in text or (path.suffix == ".py" and self.is_django) or (path.suffix != ".py" and not has_driver):
                 continue
-            text = read(path)
-            if "sqlite" in text and pattern.search(text):
-                yield f"see {path}"
-            count += 1
-            if count == MAX_FILES:
-                return
+            for arguments in re.findall(rf"(?:{CALLS.get(path.suffix, CALLS['.js'])})(?=(\s*.*))", text):
+                is_temporary = NOT_WRITTEN.search(arguments) or arguments.startswith(")")
+                yield f"see {path}", ":memory:" if is_temporary else first_argument(arguments, text)
+            for url, rest in re.findall(rf"""({SQLITE_URL}//[\w./{{][^"'\n]*)["'](.*)""", text if path.suffix == ".py" else ""):
+                is_prefix = re.match(r"\s*([+%]|\.format)", rest)
+                yield f"see {path}", None if is_prefix else url
+
+    def databases(self) -> list[Database]:
+        finders = (self.in_variables, self.in_prisma, self.in_adonis, self.in_strapi, self.in_rails, self.in_laravel)
+        configured = [database for find in finders for database in find()]
+        if self.has_server:
+            return configured
+        driver = next(self.drivers(), None)
+        calls = list(self.calls(driver is not None))
+        if configured:
+            # The code gets its location from those settings, and a URL in it is their default.
+            calls = [(evidence, location) for evidence, location in calls if location and not re.match(SQLITE_URL, location)]
+        elif driver and not calls:
+            return [Database(driver)]
+        return configured + [database for evidence, location in calls for database in self.locate(evidence, location)]
 
 
-def find_evidence() -> str:
-    # With a database server, SQLite is the fallback for development.
-    has_server = any(SERVER_URL.match(value) for value in os.environ.values())
-    others = [in_node, in_python, in_ruby, in_laravel, in_rust, in_java, in_sources]
-    return next((evidence for find in [in_variables, *([] if has_server else others)] for evidence in find()), "")
+def report(database: Database, top: str) -> None:
+    paths = [Path(os.path.realpath(path)) for path in database.paths]
+    volume = None
+    if paths and (paths[0].is_relative_to(top) or paths[0].is_relative_to("/tmp")):
+        volume = VOLUME
+        name = paths[0].relative_to(Path.cwd() if paths[0].is_relative_to(Path.cwd()) else "/")
+        print(json.dumps({"name": str(name), "paths": list(map(str, paths))}))
+    elif paths and paths[0].is_relative_to(VOLUME):
+        volume = VOLUME
+    elif paths and not paths[0].is_relative_to("/dev") and not any(paths[0].parent.glob("*")):
+        volume = str(paths[0].parent)
+    evidence = "".join(filter(str.isprintable, database.evidence))[:150]
+    finding = {"risk": "temporary-sqlite", "evidence": evidence, "paths": list(map(str, paths)), "volume": volume}
+    with open(Path(os.environ["TMPDIR"], "findings"), "a") as findings:
+        print(json.dumps(finding), file=findings)
+
+
+def main() -> None:
+    top = os.path.realpath(sys.argv[1])
+    databases = [Database(sys.argv[2], (sys.argv[3],))] if len(sys.argv) > 2 else Project(top).databases()
+    distinct = list({database.paths: database for database in reversed(databases)}.values())[::-1]
+    for database in distinct if len(distinct) <= MAX_DATABASES else [Database(distinct[0].evidence)]:
+        report(database, top)
 
 
 if __name__ == "__main__":
-    print(find_evidence())
+    main()

@@ -1,15 +1,32 @@
 # shellcheck shell=bash
-# Warns when an app would lose the data in an SQLite database.
+# Reports the app's SQLite databases to the controller, which adds a volume for them or refuses the build.
 
-# Looks for SQLite in the sources. Their path for the database is unknown, so any volume may hold it.
 check_sqlite() {
-  local evidence
-  [ -z "${FLYNN_VOLUMES:-}" ] && [ ! -e "$TMPDIR/sqlite-checked" ] || return 0
+  [ ! -e "$TMPDIR/sqlite-checked" ] || return 0
   : >"$TMPDIR/sqlite-checked"
-  # A failure of this check is no reason to fail the build.
-  evidence=$(/usr/bin/python3 -I "$packs/lib/find_sqlite.py") || return 0
-  [ -z "$evidence" ] || warn_about_sqlite "$evidence"
+  report_sqlite
 }
+
+# Usage: report_sqlite [EVIDENCE PATH]. Without arguments, it looks for databases in the sources.
+# shellcheck disable=SC2120 # the Python buildpack passes arguments
+report_sqlite() {
+  local links directory=$top/.flynn/sqlite
+  links=$(/usr/bin/python3 -I "$packs/lib/find_sqlite.py" "$top" "$@") || fail 'cannot check whether the app uses SQLite (see above)'
+  [ -n "$links" ] || return 0
+  mkdir -p "$directory" "$top/.profile.d"
+  echo "$links" >>"$directory/links"
+  cp "$packs/lib/keep_sqlite.py" "$directory/"
+  # An app that has accepted temporary data has no volume.
+  cat >"$top/.profile.d/sqlite.sh" <<PROFILE
+if [ -d /var/lib/sqlite ]; then
+  export FLYNN_SQLITE_DIR=/var/lib/sqlite
+  LD_LIBRARY_PATH= /usr/bin/python3 -I ${directory@Q}/keep_sqlite.py "\$FLYNN_SQLITE_DIR" ${directory@Q}/links || exit
+fi
+PROFILE
+}
+
+# Whether jobs link one of the app's databases to a volume.
+keeps_sqlite() { [ -s "$top/.flynn/sqlite/links" ]; }
 
 is_on_volume() {
   local path
@@ -17,12 +34,4 @@ is_on_volume() {
     [[ -z $path || $1 != "${path%/}"/* ]] || return 0
   done <<<"${FLYNN_VOLUMES:-}"
   return 1
-}
-
-# Usage: warn_about_sqlite EVIDENCE
-warn_about_sqlite() {
-  [ ! -e "$TMPDIR/sqlite-warned" ] || return 0
-  : >"$TMPDIR/sqlite-warned"
-  warn "This app uses SQLite ($1) without a volume, so each deployment and restart loses its data." \
-    "Keep the database on a volume ('flynn volume add web:PATH'), or use PostgreSQL ('flynn resource add postgres')."
 }

@@ -129,10 +129,12 @@ test_django_settings_are_checked() {
   put settings.py 'DEBUG = True' 'SECRET_KEY = "django-insecure-a"' 'DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "data/db"}}'
   check='PATH=$PWD/bin:$PATH; find_app; check_django_settings'
   output=$(FLYNN_VOLUMES=$app/data in_python "$check")
-  lacks "$output" SQLite
+  lacks "$output" migrating
   output=$(FLYNN_VOLUMES=$app/media in_python "$check")
-  contains "$output" 'SQLite (DATABASES in settings)'
   contains "$output" migrating
+  same "$(jq -rs '.[-1] | "\(.paths[]) \(.volume)"' "$TMPDIR/findings")" "$app/data/db /var/lib/sqlite"
+  put "$TMPDIR/cache/python-command" serve
+  contains "$("$packs/04-python/bin/release" "$app" "$TMPDIR/cache" 2>&1 | grep '^  release:')" 'python manage.py migrate'
 }
 
 # Usage: django_setting EXPRESSION [VARIABLE=VALUE…]. Evaluates it in a job, with the settings as `s`.

@@ -99,7 +99,7 @@ test_rails_advice_and_placeholder_follow_the_adapter() {
   same "$(value 02-ruby placeholder_database_url)" sqlite3::memory:
   same "$(value 02-ruby check_migrations)" ''
   put db/queue_schema.rb ''
-  contains "$(value 02-ruby check_migrations)" 'web: bundle exec rails db:prepare &&'
+  contains "$(value 02-ruby check_migrations)" 'release: bundle exec rails db:prepare'
   put Gemfile.lock '    sqlite3 (2.7.0)' '    trilogy (2.9.0)'
   same "$(value 02-ruby placeholder_database_url)" trilogy://none@127.0.0.1/none
   contains "$(value 02-ruby check_migrations)" 'release: bundle exec rails db:prepare'

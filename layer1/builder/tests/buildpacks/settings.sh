@@ -64,40 +64,105 @@ test_java_frameworks_trust_the_router() {
   same "$(java_variable QUARKUS_HTTP_PORT)" ''
 }
 
-sqlite_warnings() {
-  rm -f "$TMPDIR"/sqlite-*
-  "$packs/90-procfile/bin/compile" "$app" "$TMPDIR/cache" 2>&1 | grep -c 'uses SQLite' || true
+# Builds the app, and prints the paths of each database that it reports, or "unknown".
+sqlite_findings() {
+  rm -rf "$TMPDIR"/{sqlite-checked,findings} .flynn .profile.d
+  "$packs/90-procfile/bin/compile" "$app" "$TMPDIR/cache" >/dev/null
+  [ -f "$TMPDIR/findings" ] || return 0
+  jq -r 'if .volume then .paths | join(",") else "unknown" end' "$TMPDIR/findings" | sed "s|$app/||g" | paste -sd ' '
 }
 
-test_sqlite_without_a_volume_is_named() {
+test_sqlite_databases_are_found() {
   while IFS='|' read -r want file text; do
-    rm -rf ./*
+    find . -mindepth 1 -delete
     put "$file" "$(printf '%b' "$text")"
-    same "$(sqlite_warnings) $file $text" "$want $file $text"
+    same "$(sqlite_findings)|$file|$text" "$want|$file|$text"
   done <<'CASES'
-1|package.json|{"dependencies": {"better-sqlite3": "1"}}
-0|package.json|{"devDependencies": {"better-sqlite3": "1"}}
-0|package.json|{"dependencies": {"better-sqlite3": "1", "@nuxt/content": "3"}}
-0|package.json|[1
-1|prisma/schema.prisma|datasource db {\n  provider = "sqlite"\n}
-1|config/database.yml|default: &default\n  adapter: sqlite3\nproduction:\n  primary:\n    <<: *default
-0|config/database.yml|default: &default\n  adapter: sqlite3\nproduction:\n  <<: *default\n  adapter: postgresql
-1|Gemfile|gem "sqlite3"
-0|Gemfile|group :development, :test do\n  gem "sqlite3"\nend
-1|config/database.php|'default' => env('DB_CONNECTION', 'sqlite'),
-1|store/db.go|import _ "modernc.org/sqlite"
-0|store/db_test.go|import _ "github.com/mattn/go-sqlite3"
-1|Cargo.toml|[dependencies]\nsqlx = {version = "1", features = ["sqlite"]}
-0|Cargo.toml|[dev-dependencies]\nrusqlite = "1"
-1|pom.xml|<dependency><artifactId>sqlite-jdbc</artifactId></dependency>
-0|pom.xml|<dependency><artifactId>sqlite-jdbc</artifactId><scope>test</scope></dependency>
-0|build.gradle|testImplementation 'org.xerial:sqlite-jdbc'
-0|app.py|url = "sqlite:///:memory:"
-0|tests/db.py|url = "sqlite:///test.db"
-1|app.py|url = f"sqlite:///{name}"
+unknown|package.json|{"dependencies": {"better-sqlite3": "1"}}
+|package.json|{"devDependencies": {"better-sqlite3": "1"}}
+|package.json|{"dependencies": {"better-sqlite3": "1", "@nuxt/content": "3"}}
+|package.json|[1
+|requirements.txt|aiosqlite==0.22.0
+a.db|db.mjs|import { DatabaseSync } from "node:sqlite"\nconst FILE = "a.db";\nnew DatabaseSync(FILE)
+|db.mjs|import { DatabaseSync } from "node:sqlite"\nnew DatabaseSync(":memory:")
+unknown|db.ts|import { Database } from "bun:sqlite"\nnew Database(join(root, "a.db"))
+unknown|prisma/schema.prisma|datasource db {\n  provider = "sqlite"\n}
+prisma/dev.db,dev.db|prisma/schema.prisma|datasource db {\n  provider = "sqlite"\n  url = "file:./dev.db"\n}
+build/tmp/db.sqlite3,tmp/db.sqlite3|config/database.ts|filename: app.tmpPath('db.sqlite3'),
+.tmp/data.db|config/database.js|env('DATABASE_CLIENT', 'sqlite')\nenv('DATABASE_FILENAME', '.tmp/data.db')
+storage/a storage/b|config/database.yml|default: &default\n  adapter: sqlite3\nproduction:\n  primary:\n    <<: *default\n    database: storage/a\n  queue:\n    <<: *default\n    database: "storage/b"
+unknown|config/database.yml|production:\n  adapter: sqlite3\n  database: <%= ENV["FILE"] %>
+|config/database.yml|default: &default\n  adapter: sqlite3\nproduction:\n  <<: *default\n  adapter: postgresql
+unknown|Gemfile|gem "sqlite3"
+|Gemfile|group :development, :test do\n  gem "sqlite3"\nend
+database/database.sqlite|config/database.php|'default' => env('DB_CONNECTION', 'sqlite'),
+unknown|store/db.go|import _ "modernc.org/sqlite"
+|store/db_test.go|import _ "github.com/mattn/go-sqlite3"
+unknown|Cargo.toml|[dependencies]\nsqlx = {version = "1", features = ["sqlite"]}
+|Cargo.toml|[dev-dependencies]\nrusqlite = "1"
+unknown|pom.xml|<dependency><artifactId>sqlite-jdbc</artifactId></dependency>
+|pom.xml|<dependency><artifactId>sqlite-jdbc</artifactId><scope>test</scope></dependency>
+|build.gradle|testImplementation 'org.xerial:sqlite-jdbc'
+|app.py|url = "sqlite:///:memory:"
+|tests/db.py|url = "sqlite:///test.db"
+unknown|app.py|url = f"sqlite:///{name}"
+unknown|app.py|url = "sqlite:///" + name
+data/a.db|app.py|db = sqlite3.connect("data/a.db", isolation_level=None)
+/no-such-directory/a.db|app.py|db = sqlite3.connect("/no-such-directory/a.db")
+unknown|app.py|db = sqlite3.connect("/a.db")
 CASES
-  same "$(FLYNN_VOLUMES=/data sqlite_warnings)" 0
-  same "$(DATABASE_URL=postgres://db/a sqlite_warnings)" 0
+}
+
+test_sqlite_paths_follow_the_apps_settings() {
+  put requirements.txt flask
+  put app.py 'url = os.environ.get("DATABASE_URL", "sqlite:///a.db")'
+  same "$(sqlite_findings)" a.db
+  same "$(DATABASE_URL=postgres://db/a sqlite_findings)" ''
+  same "$(DATABASE_URL=sqlite:////var/lib/sqlite/b.db sqlite_findings)" /var/lib/sqlite/b.db
+  same "$(DATABASE_URL=file:b.db DB_HOST=mysql.db sqlite_findings)" b.db
+  put site.py 'import flask_sqlalchemy' 'app = Flask(__name__)'
+  same "$(sqlite_findings)" instance/a.db,a.db
+  put Procfile 'web: cd src && python app.py'
+  same "$(sqlite_findings)" unknown
+}
+
+# Usage: sqlite_job SQL. Runs it in a new copy of the slug in $TMPDIR/slug, with the volume $TMPDIR/volume.
+sqlite_job() {
+  find "$app" -mindepth 1 -delete
+  cp -a "$TMPDIR/slug/." "$app"
+  eval "$(sed "s|/var/lib/sqlite|$TMPDIR/volume|" .profile.d/sqlite.sh)"
+  run_sql db/app.db "$1"
+}
+
+# Usage: run_sql FILE SQL. Exits like a killed job, without closing the database.
+run_sql() {
+  /usr/bin/python3 -c 'import os, sqlite3, sys
+db = sqlite3.connect(sys.argv[1], isolation_level=None)
+print(*[row[0] for sql in sys.argv[2].split(";") for row in db.execute(sql)], flush=True)
+os._exit(0)' "$@"
+}
+
+test_sqlite_rows_outlast_their_job() {
+  put app.py 'sqlite3.connect("db/app.db")'
+  put db/schema.sql first
+  same "$(sqlite_findings)" db/app.db
+  cp -a . "$TMPDIR/slug"
+  same "$(sqlite_job 'create table a as select 1; select * from a')" 1
+  [ ! -L db/app.db ]
+
+  mkdir "$TMPDIR/volume"
+  same "$(sqlite_job 'pragma journal_mode = wal; create table a as select 2')" wal
+  put "$TMPDIR/slug/db/schema.sql" second
+  run_sql "$TMPDIR/slug/db/app.db" 'create table a as select 3' >/dev/null
+  same "$(sqlite_job 'select * from a') $(cat db/schema.sql)" '2 second'
+
+  # A pushed file replaces the earlier one until the app has written to it.
+  rm -r "$TMPDIR/volume/db"
+  same "$(sqlite_job 'select * from a')" 3
+  run_sql "$TMPDIR/slug/db/app.db" 'insert into a values (4)' >/dev/null
+  same "$(sqlite_job 'select * from a; insert into a values (5)')" '3 4'
+  run_sql "$TMPDIR/slug/db/app.db" 'delete from a' >/dev/null
+  same "$(sqlite_job 'select * from a')" '3 4 5'
 }
 
 run_tests "$@"

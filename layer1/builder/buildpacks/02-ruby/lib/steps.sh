@@ -129,12 +129,7 @@ check_migrations() {
   compgen -G 'db/migrate/*.rb' >/dev/null || compgen -G 'db/*schema.rb' >/dev/null || return 0
   ! grep -qsE '^release *:|"release"|db:(prepare|migrate)|docker-entrypoint' Procfile app.json || return 0
   echo 'No command creates or migrates the tables. To do that at each push, add this line to a file named Procfile:'
-  if [ "$(placeholder_database_url)" = sqlite3::memory: ]; then
-    # The release command has neither the web job's files nor its volumes.
-    echo "  web: bundle exec rails db:prepare && $(rails_threads)bundle exec rails server -b 0.0.0.0 -p \$PORT"
-  else
-    echo '  release: bundle exec rails db:prepare'
-  fi
+  echo '  release: bundle exec rails db:prepare'
 }
 
 # A slow download occupies one of Puma's threads. It has 5 by default, and 3 with the configuration that Rails generates.

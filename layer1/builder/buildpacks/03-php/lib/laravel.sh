@@ -57,7 +57,7 @@ check_laravel_database() {
   flynn_use_database
   if [ -n "${DB_URL:-}" ]; then
     [ -f "$env_dir/DB_URL" ] || echo "Setting DB_CONNECTION and DB_URL to the app's $(flynn_value DB_CONNECTION) database"
-  elif ! flynn_has_own_database && [[ $(web_command .) != *migrate* ]]; then
+  elif ! flynn_has_own_database && ! keeps_sqlite && [[ $(web_command .) != *migrate* ]]; then
     case $(flynn_value DB_CONNECTION) in
       mysql | mariadb) warn "$uses, but the app has none. To add one: flynn resource add mysql" ;;
       sqlite) warn "$uses, but DB_CONNECTION is sqlite and its file does not exist. Unset DB_CONNECTION, and run: flynn resource add postgres" ;;

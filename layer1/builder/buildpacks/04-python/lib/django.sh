@@ -61,7 +61,7 @@ adjust_django_settings() {
 
 # Reports the risks in the settings, as the web process will probably see them.
 check_django_settings() {
-  local manage directory file settings facts database
+  local manage directory file settings facts alias database
   manage=$(find_manage_py)
   has_package django || return 0
   if [ -z "$manage" ] || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then guess_django_key && return; fi
@@ -75,13 +75,23 @@ check_django_settings() {
   if grep -qx generated-key <<<"$facts"; then
     report_django_key
   fi
-  database=$(sed -n 's/^sqlite //p' <<<"$facts")
-  if [ -z "$database" ] || is_on_volume "$database"; then return 0; fi
-  warn_about_sqlite "DATABASES in $settings"
-  if [ "$kind" = django ] && [[ $database = "$top"/* ]] && [ ! -s "$database" ] && ! has_old_defaults; then
-    step "Creating the tables of ${database#"$build"/} ($manage migrate)"
-    DJANGO_SETTINGS_MODULE=$settings python "$manage" migrate --noinput --verbosity 0 || warn "$manage migrate failed (see above)"
+  while read -r alias database; do
+    report_sqlite "DATABASES in $settings" "$database"
+    [ "$alias" != default ] || migrate_sqlite "$database" "$manage" "$settings"
+  done < <(sed -n 's/^sqlite //p' <<<"$facts")
+}
+
+# Usage: migrate_sqlite DATABASE MANAGE_PY SETTINGS. Gives a project without a Procfile its tables.
+migrate_sqlite() {
+  if [ "$kind" != django ] || [[ $1 != "$top"/* ]] || is_on_volume "$1"; then return 0; fi
+  if [ ! -s "$1" ]; then
+    ! has_old_defaults || return 0
+    step "Creating the tables of ${1#"$build"/} ($2 migrate)"
+    DJANGO_SETTINGS_MODULE=$3 python "$2" migrate --noinput --verbosity 0 </dev/null || { warn "$2 migrate failed (see above)" && return; }
   fi
+  # The database on the volume outlasts this build, so later pushes have to migrate it.
+  grep -qs '"release"' app.json ||
+    printf 'DJANGO_SETTINGS_MODULE=${DJANGO_SETTINGS_MODULE:-%q} python %q migrate --noinput' "$3" "$2" >"$TMPDIR/python-release"
 }
 
 # Runs Django's collectstatic. Projects without STATIC_ROOT are skipped.

@@ -11,7 +11,9 @@ print()
 key = str(getattr(settings, "SECRET_KEY", ""))
 if key.startswith("django-insecure-") and key not in variables:
     print("generated-key")
-database = getattr(settings, "DATABASES", {}).get("default", {})
-name = str(database.get("NAME") or ":memory:")
-if database.get("ENGINE", "").endswith(("sqlite3", "spatialite")) and ":memory:" not in name:
-    print("sqlite", os.path.abspath(name))
+for alias, database in getattr(settings, "DATABASES", {}).items():
+    name = str(database.get("NAME") or ":memory:")
+    is_file = ":memory:" not in name and "mode=memory" not in name
+    if database.get("ENGINE", "").endswith(("sqlite3", "spatialite")) and is_file:
+        path = name[len("file:") :].partition("?")[0] if name.startswith("file:") else name
+        print("sqlite", "default" if alias == "default" else "other", os.path.abspath(path))
