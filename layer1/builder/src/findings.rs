@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::PathBuf;
 
-use controller_api::{Finding, Risk};
+use controller_api::{BuildFinding, Risk};
 use rustix::fs::{Mode, OFlags};
 use slug::SlugInfo;
 
@@ -21,18 +21,18 @@ pub(crate) fn collect(
     layout: &Layout,
     info: &SlugInfo,
     static_roots: &[PathBuf],
-) -> Result<Vec<Finding>, BuildError> {
+) -> Result<Vec<BuildFinding>, BuildError> {
     let mut findings = read(layout).map_err(BuildError::io("cannot read the build's findings"))?;
     // A static site has used its database only during the build.
     if info.static_types() == info.process_types() {
         findings.retain(|finding| finding.risk != Risk::TemporarySqlite);
     }
     let setting = access_settings::find(layout, info, static_roots);
-    findings.extend(setting.map(|setting| Finding::new(Risk::PublicSite, setting)));
+    findings.extend(setting.map(|setting| BuildFinding::new(Risk::PublicSite, setting)));
     Ok(findings)
 }
 
-fn read(layout: &Layout) -> io::Result<Vec<Finding>> {
+fn read(layout: &Layout) -> io::Result<Vec<BuildFinding>> {
     // Build code could link to a file that only the builder may read.
     let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
     let file = match rustix::fs::open(layout.tmp.join(FILE), flags, Mode::empty()) {

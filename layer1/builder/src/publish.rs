@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
-use controller_api::{Finding, META_FINDINGS};
+use controller_api::{BuildFinding, META_FINDINGS};
 use kit_artifact::Architecture;
 use kit_units::format_iec_size;
 use slug::SlugInfo;
@@ -27,7 +27,7 @@ pub(crate) async fn slug(
     dependencies: DependencyLayers,
     dates: Dates,
     info: &SlugInfo,
-    findings: &[Finding],
+    findings: &[BuildFinding],
 ) -> Result<(), BuildError> {
     let runtimes = runtime::pack(build, &known).await?;
     runtimes.record(build, &runtime::Reusable::default())?;

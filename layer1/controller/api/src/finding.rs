@@ -12,7 +12,7 @@ pub const META_SOURCE_FINDINGS: &str = "git.findings";
 
 /// One risk that a build has found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
+pub struct BuildFinding {
     pub risk: Risk,
     /// Where it was found, such as `better-sqlite3 in package.json`.
     pub evidence: String,
@@ -24,7 +24,7 @@ pub struct Finding {
     pub volume: Option<String>,
 }
 
-impl Finding {
+impl BuildFinding {
     pub fn new(risk: Risk, evidence: String) -> Self {
         Self { risk, evidence, paths: Vec::new(), volume: None }
     }

@@ -202,7 +202,7 @@ pub use failure::{
     FailedJob, Failure, FailureKind, OUT_OF_MEMORY, PRUNED_COMMAND_HINT, error_line, is_error_line,
     is_out_of_memory_line,
 };
-pub use finding::{Finding, META_FINDINGS, META_SOURCE_FINDINGS};
+pub use finding::{BuildFinding, META_FINDINGS, META_SOURCE_FINDINGS};
 pub use forge::{
     ConnectedForge, DEPLOY_HOOK_HEADER, DeliveryOutcome, DeployHook, DeployHookBuild,
     DeployHookUrl, DisconnectedForge, ForgeAccess, ForgeDelivery, ForgeLink, ForgeLinkUpdate,

@@ -1,6 +1,6 @@
 //! Finds the apps that run a slug in which the build has found a risk.
 
-use controller_api::{Finding, META_FINDINGS, Risk};
+use controller_api::{BuildFinding, META_FINDINGS, Risk};
 use kit_pg::Row;
 
 use super::{Db, all, rows};
@@ -29,7 +29,7 @@ pub(crate) async fn running_with(db: &impl Db, risk: Risk) -> Result<Vec<AppAtRi
             release: rows::text(row, "running")?,
             evidence: String::new(),
         };
-        Ok((app, Finding::parse_list(&rows::text(row, "findings")?)))
+        Ok((app, BuildFinding::parse_list(&rows::text(row, "findings")?)))
     };
     let apps = all(db, query, params! { META_FINDINGS, risk.as_str() }, read).await?;
     let at_risk = apps.into_iter().filter_map(|(app, findings)| {

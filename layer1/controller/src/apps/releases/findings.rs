@@ -1,6 +1,6 @@
 //! Acts on what a build has found, when an app gets that build through a push, an unattended build or a promotion.
 
-use controller_api::{App, Artifact, Finding, Release, Risk};
+use controller_api::{App, Artifact, BuildFinding, Release, Risk};
 use kit_pg::GenericClient;
 
 use super::{django, site_access, sqlite};
@@ -14,7 +14,7 @@ pub(super) async fn resolve(
     release: &mut Release,
 ) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    for finding in Finding::from_build(release, artifact) {
+    for finding in BuildFinding::from_build(release, artifact) {
         if finding.risk == Risk::TemporarySqlite {
             notes.extend(sqlite::keep(db, app, &finding, release).await?);
         } else if finding.risk == Risk::RepositoryKey {

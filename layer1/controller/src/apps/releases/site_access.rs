@@ -1,7 +1,7 @@
 //! Refuses a site that would be public although its files ask for a password or deny access, because its web server
 //! ignores them.
 
-use controller_api::{App, Finding, HttpSettings, Risk, Route, RouteKind, UnsafeApp};
+use controller_api::{App, BuildFinding, HttpSettings, Risk, Route, RouteKind, UnsafeApp};
 use kit_pg::GenericClient;
 
 use crate::apps::consent;
@@ -18,7 +18,11 @@ const HTACCESS_WARNINGS: [&str; 3] = [
 /// PHP frameworks have these for their rewrite rules.
 const FRAMEWORK_FILES: [&str; 3] = [" .htaccess,", " public/.htaccess,", " web/.htaccess,"];
 
-pub(super) async fn check(db: &impl GenericClient, app: &App, finding: &Finding) -> Result<()> {
+pub(super) async fn check(
+    db: &impl GenericClient,
+    app: &App,
+    finding: &BuildFinding,
+) -> Result<()> {
     let id = store::apps::id(app)?;
     let routes = store::routes::of_app(db, &id).await?;
     let Some(route) = first_public(routes.iter()) else { return Ok(()) };

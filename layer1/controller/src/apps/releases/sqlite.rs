@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use controller_api::{App, Finding, Release, Risk, UnsafeApp, VolumeReq};
+use controller_api::{App, BuildFinding, Release, Risk, UnsafeApp, VolumeReq};
 use kit_pg::GenericClient;
 
 use crate::apps::consent;
@@ -22,7 +22,7 @@ const WARNING: &str = "without a volume, so each deployment and restart loses it
 pub(super) async fn keep(
     db: &impl GenericClient,
     app: &App,
-    finding: &Finding,
+    finding: &BuildFinding,
     release: &mut Release,
 ) -> Result<Option<String>> {
     if is_on_own_volume(finding, release) {
@@ -78,7 +78,7 @@ fn persistent_volumes(release: &Release) -> impl Iterator<Item = &VolumeReq> {
 }
 
 /// Whether the app has chosen a volume for the database. If its path is unknown, any volume may hold it.
-fn is_on_own_volume(finding: &Finding, release: &Release) -> bool {
+fn is_on_own_volume(finding: &BuildFinding, release: &Release) -> bool {
     let mut own = persistent_volumes(release).filter(|volume| !volume.name.starts_with(NAME));
     own.any(|volume| {
         finding.paths.is_empty()

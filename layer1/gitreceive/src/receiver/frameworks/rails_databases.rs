@@ -4,7 +4,7 @@
 //! Rails gives `DATABASE_URL` only to the database `primary`. Each other one reads `NAME_DATABASE_URL`, or else connects
 //! with the file's settings, which in a generated file name a database and a user that do not exist.
 
-use controller_api::{Finding, Risk};
+use controller_api::{BuildFinding, Risk};
 use serde_norway::Value;
 
 use super::Project;
@@ -36,7 +36,7 @@ pub(super) fn warning(project: &Project<'_>, app: &str) -> Vec<String> {
 }
 
 /// Buildpacks find SQLite themselves. The generated Dockerfile runs the app in `/rails`, and has nothing in its `storage`.
-pub(super) fn sqlite_in_image(project: &Project<'_>) -> Option<Finding> {
+pub(super) fn sqlite_in_image(project: &Project<'_>) -> Option<BuildFinding> {
     let Method::Dockerfile(dockerfile) = project.method else { return None };
     let text = |config: &Value, name: &str| Some(setting(config, name)?.as_str()?.to_owned());
     let databases = without_url(project);
@@ -51,7 +51,7 @@ pub(super) fn sqlite_in_image(project: &Project<'_>) -> Option<Finding> {
         return None;
     }
 
-    let mut finding = Finding::new(Risk::TemporarySqlite, FILE.to_owned());
+    let mut finding = BuildFinding::new(Risk::TemporarySqlite, FILE.to_owned());
     let dockerfile = project.read(dockerfile);
     let directory = dockerfile.lines().rev().find_map(|line| line.trim().strip_prefix("WORKDIR "));
     if directory == Some("/rails") && files.iter().all(|file| file.starts_with("storage/")) {
