@@ -59,7 +59,7 @@ pub struct Consent {
     pub risk: Risk,
     /// What exactly was accepted, such as a certificate's fingerprint. Empty for the whole app.
     pub subject: String,
-    /// Who accepted it.
+    /// The user or token that accepted the risk.
     pub author: String,
     pub created_at: Option<Timestamp>,
 }

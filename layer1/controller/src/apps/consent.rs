@@ -16,7 +16,7 @@ use crate::store;
 use crate::store::change::Change;
 
 pub(crate) const MAX_CONSENTS: usize = 100;
-/// In bytes.
+/// The length limit of a subject, in bytes.
 const MAX_SUBJECT: usize = 300;
 
 /// The error for what needs a consent that the app lacks. It ends with the command that gives the consent.

@@ -48,7 +48,7 @@ pub(crate) struct SavedApp {
     /// Those that are not part of the release.
     pub(crate) schedules: Vec<NewSchedule>,
     pub(crate) policies: BTreeMap<String, ScalingPolicy>,
-    /// Without single-use ones.
+    /// Only the consents that are valid until they are removed.
     pub(crate) consents: Vec<Consent>,
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct SavedApp {
     pub(crate) is_in_maintenance: bool,
     #[serde(default)]
     pub(crate) router_log: bool,
-    /// Without single-use ones.
+    /// Only the consents that are valid until they are removed.
     #[serde(default)]
     pub(crate) consents: Vec<Consent>,
 }
