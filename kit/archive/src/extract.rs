@@ -14,7 +14,7 @@ use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-use rustix::fs::{self, AtFlags, CWD, Mode, OFlags};
+use rustix::fs::{self, AtFlags, CWD, FileType, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::{Entry, invalid, locate, read_entries, write_sparse};
@@ -108,6 +108,12 @@ impl Extractor<'_> {
         } else if self.place.needs_directory {
             return Err(Errno::NOENT.into());
         } else if kind.is_file() {
+            let found = fs::statat(&parent, new_name, AtFlags::SYMLINK_NOFOLLOW);
+            let found = found.map(|found| FileType::from_raw_mode(found.st_mode));
+            if found.is_ok_and(|kind| !matches!(kind, FileType::RegularFile | FileType::Directory))
+            {
+                return Err(invalid("refusing to replace a symbolic link or special file"));
+            }
             write_file(&parent, new_name, entry, content)?;
             None
         } else {

@@ -139,11 +139,14 @@ fn destinations_follow_the_rules_of_cp(system: System) {
     let modified = |path: PathBuf| fs::metadata(path).unwrap().mtime();
     assert_eq!(modified(at("old")), modified(tree.join("file")));
     symlink(at("old"), at("alias")).unwrap();
+    fs::create_dir(at("linked")).unwrap();
+    symlink(at("old"), at("linked/file")).unwrap();
     let before = listing(to.path());
     for (source, destination, error) in [
         ("tree/file", "missing/", "No such file"),
         ("tree/file", "missing/file", "No such file"),
         ("tree/file", "alias", "refusing to replace"),
+        ("tree/file", "linked/", "refusing to replace"),
         ("tree", "old", "cannot replace a file"),
     ] {
         let refusal =

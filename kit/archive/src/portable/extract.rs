@@ -54,6 +54,9 @@ pub fn extract(
         if kind.is_dir() {
             make_directory(&path, entry)?;
         } else if kind.is_file() && name != "." {
+            if path.symlink_metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) {
+                return Err(invalid("refusing to replace a symbolic link or special file"));
+            }
             write_file(&path, entry, content)?;
         } else {
             return Err(invalid("the root of the archive must be a file or directory"));
