@@ -87,11 +87,20 @@ async fn a_database_gets_a_volume_or_its_build_is_refused() {
     assert_eq!(ConsentRequired::from_error(refusal).unwrap().risk, Risk::TemporarySqlite);
     assert!(refusal.message.contains("`flynn -a shop volume add web:/data`"), "{error}");
 
+    // A build that no longer links to the volume needs a server in its place.
+    let error = build(&server, "shop", None).await.unwrap_err();
+    assert!(error.api().unwrap().message.contains("would start without its data"), "{error}");
+    let mut with_server = json!(Release { id: None, ..release.clone() });
+    with_server["env"]["DATABASE_URL"] = "postgres://db/shop".into();
+    let created = server.post("/releases", &with_server.to_string()).await.ok();
+    make_current(&server, &serde_json::from_value(created).unwrap()).await;
+    assert_eq!(volumes(&build(&server, "shop", None).await.unwrap()), KEPT);
+
     add_volume(&server, &build(&server, "notes", None).await.unwrap(), "/app/data").await;
     for finding in [known(), unknown()] {
         assert_eq!(
             volumes(&build(&server, "notes", finding).await.unwrap()),
-            ["web:/app/data own"]
+            ["web:/app/data own", "worker:/app/data own"]
         );
     }
 

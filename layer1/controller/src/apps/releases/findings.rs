@@ -14,14 +14,16 @@ pub(super) async fn resolve(
     release: &mut Release,
 ) -> Result<Vec<String>> {
     let mut notes = Vec::new();
-    for finding in BuildFinding::from_build(release, artifact) {
+    let findings = BuildFinding::from_build(release, artifact);
+    for finding in &findings {
         if finding.risk == Risk::TemporarySqlite {
-            notes.extend(sqlite::keep(db, app, &finding, release).await?);
+            notes.extend(sqlite::keep(db, app, finding, release).await?);
         } else if finding.risk == Risk::RepositoryKey {
             notes.extend(django::replace_key(db, app, release).await?);
         } else if finding.risk == Risk::PublicSite {
-            site_access::check(db, app, &finding).await?;
+            site_access::check(db, app, finding).await?;
         }
     }
+    sqlite::check_links(db, app, &findings, release).await?;
     Ok(notes)
 }

@@ -15,6 +15,20 @@ const NAME: &str = "flynn-sqlite";
 const DIRECTORY: &str = "/var/lib/sqlite";
 /// The process types of one-off jobs and builds. One-off jobs get the shared volumes of all other types.
 const WITHOUT_VOLUMES: [&str; 2] = ["release", "slugbuilder"];
+/// The variables and URL schemes with which an app has a database server.
+const SERVER_VARIABLES: [&str; 3] = ["DB_HOST", "PGHOST", "TURSO_DATABASE_URL"];
+const SERVER_SCHEMES: [&str; 10] = [
+    "postgres",
+    "postgresql",
+    "mysql",
+    "mysql2",
+    "mariadb",
+    "trilogy",
+    "mssql",
+    "sqlserver",
+    "libsql",
+    "mongodb",
+];
 /// What builds of version 0.6.0 printed instead.
 const WARNING: &str = "without a volume, so each deployment and restart loses its data";
 
@@ -25,12 +39,24 @@ pub(super) async fn keep(
     finding: &BuildFinding,
     release: &mut Release,
 ) -> Result<Option<String>> {
-    if is_on_own_volume(finding, release) {
-        return Ok(None);
-    }
     let is_accepted =
         store::consents::has(db, &store::apps::id(app)?, Risk::TemporarySqlite, "").await?;
     let evidence = &finding.evidence;
+
+    let own = own_volumes(finding, release);
+    if let Some(first) = own.first() {
+        // Any process type may open the database. Among volumes at several paths, an unknown one cannot be located.
+        let is_located =
+            !finding.paths.is_empty() || own.iter().all(|volume| volume.path == first.path);
+        let shared = own.iter().find(|volume| volume.is_shared() && !volume.read_only);
+        if let Some(volume) = shared.filter(|_| is_located && !is_accepted) {
+            let path = Path::new(&volume.path);
+            mount_where_missing(release, volume, |other| {
+                other.starts_with(path) || path.starts_with(other)
+            });
+        }
+        return Ok(None);
+    }
 
     let Some(path) = &finding.volume else {
         // A preview is temporary itself, and does not get the volumes that commands have added to its parent.
@@ -52,14 +78,57 @@ pub(super) async fn keep(
     if (is_new && is_accepted) || !volume.is_shared() {
         return Ok(None);
     }
+    mount_where_missing(release, &volume, |other| other == Path::new(path));
+    let name = &volume.name;
+    Ok(is_new.then(|| format!("Keeping the SQLite database ({evidence}) on the volume {name}")))
+}
+
+/// Refuses a build that would leave the kept databases behind, and open empty ones in their place.
+pub(super) async fn check_links(
+    db: &impl GenericClient,
+    app: &App,
+    findings: &[BuildFinding],
+    release: &Release,
+) -> Result<()> {
+    let risk = Risk::TemporarySqlite;
+    let is_mounted = persistent_volumes(release).any(|volume| volume.name == NAME);
+    let is_linked = findings.iter().any(|finding| finding.volume.as_deref() == Some(DIRECTORY));
+    if !is_mounted || is_linked || has_server(release) || app.is_preview() {
+        return Ok(());
+    }
+    if store::consents::has(db, &store::apps::id(app)?, risk, "").await? {
+        return Ok(());
+    }
+    let text = format!(
+        "the volume {NAME} has the app's SQLite database, but this build does not find its path, so the app would \
+         start without its data. Open the database at a constant path again. If the app no longer needs that file, \
+         run `flynn -a {} volume remove TYPE:{DIRECTORY}` for each process type",
+        app.name
+    );
+    Err(consent::refusal(app, risk, "", &text))
+}
+
+/// Agrees with `has_server` in `buildpacks/lib/find_sqlite.py`.
+fn has_server(release: &Release) -> bool {
+    release.env.iter().any(|(name, value)| {
+        let scheme = value.trim_start_matches("jdbc:").split_once("://").map_or("", |url| url.0);
+        let engine = scheme.split_once('+').map_or(scheme, |parts| parts.0);
+        SERVER_VARIABLES.contains(&name.as_str()) || SERVER_SCHEMES.contains(&engine)
+    })
+}
+
+/// Adds the volume to each process type that has none at a path that `conflicts`.
+fn mount_where_missing(
+    release: &mut Release,
+    volume: &VolumeReq,
+    conflicts: impl Fn(&Path) -> bool,
+) {
     for (name, process) in &mut release.processes {
-        let has_path = process.volumes.iter().any(|other| other.path == *path);
+        let has_path = process.volumes.iter().any(|other| conflicts(Path::new(&other.path)));
         if !has_path && !WITHOUT_VOLUMES.contains(&name.as_str()) {
             process.volumes.push(volume.clone());
         }
     }
-    let name = &volume.name;
-    Ok(is_new.then(|| format!("Keeping the SQLite database ({evidence}) on the volume {name}")))
 }
 
 fn new_volume(path: &str) -> VolumeReq {
@@ -77,13 +146,14 @@ fn persistent_volumes(release: &Release) -> impl Iterator<Item = &VolumeReq> {
     volumes.filter(|volume| !volume.delete_on_stop)
 }
 
-/// Whether the app has chosen a volume for the database. If its path is unknown, any volume may hold it.
-fn is_on_own_volume(finding: &BuildFinding, release: &Release) -> bool {
-    let mut own = persistent_volumes(release).filter(|volume| !volume.name.starts_with(NAME));
-    own.any(|volume| {
+/// The volumes that the app has chosen for the database. If its path is unknown, any volume may hold it.
+fn own_volumes(finding: &BuildFinding, release: &Release) -> Vec<VolumeReq> {
+    let own = persistent_volumes(release).filter(|volume| !volume.name.starts_with(NAME));
+    let matching = own.filter(|volume| {
         finding.paths.is_empty()
             || finding.paths.iter().any(|path| Path::new(path).starts_with(&volume.path))
-    })
+    });
+    matching.cloned().collect()
 }
 
 /// The apps whose build has warned that they lose their data, and that have got no volume or consent since.
@@ -102,7 +172,10 @@ pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp
         app: name.to_owned(),
         problem: "every deployment and restart deletes its SQLite database".to_owned(),
         fix: format!(
-            "save the database with `flynn -a {name} cp`, push again to get a volume, and copy it back. If its data \
+            "save the database with `flynn -a {name} cp web:/app/NAME saved.db`, and NAME-wal as saved.db-wal if it exists. \
+             Push again to get a volume, and copy the files to web:{DIRECTORY}/. Load them into web:{DIRECTORY}/NAME with \
+             `flynn -a {name} exec web /usr/bin/python3 -c \"from sqlite3 import connect; \
+             connect('{DIRECTORY}/saved.db').backup(connect('{DIRECTORY}/NAME'))\"`. If its data \
              is temporary, run `flynn -a {name} consent add {risk}`"
         ),
     };
