@@ -89,7 +89,7 @@ pub(crate) fn describe_volume(volume: &Volume) -> String {
     format!("{}{host}{state}", volume.label())
 }
 
-/// Explains which paths a one-off job of the release cannot write to. It never fails the command.
+/// Explains which paths a one-off job of the release cannot store files at. It never fails the command.
 pub(crate) async fn explain_read_only(
     controller: &Controller,
     app: &str,

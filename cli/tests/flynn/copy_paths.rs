@@ -25,10 +25,11 @@ const TABLES: [(&str, &str); 9] = [
 ];
 
 /// Columns that are not settings, with the reason.
-const NOT_SETTINGS: [(&str, &str); 7] = [
+const NOT_SETTINGS: [(&str, &str); 8] = [
     ("apps.deleted_at routes.deleted_at formations.deleted_at", "deleted rows are not copied"),
     ("routes.parent_ref", "it is the app's ID"),
     ("routes.shadowed drains.sink", "only rows of earlier versions and of the cluster have them"),
+    ("apps.temporary_paths", "it keeps the update from changing an app that was running"),
     ("routes.replaces_upload", "it describes a certificate request in progress"),
     ("consents.expires_at", "only single-use consents have it, and they are not copied"),
     ("formations.served", "it orders the app's own deployments"),

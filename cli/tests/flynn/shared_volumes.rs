@@ -136,6 +136,23 @@ async fn a_second_job_needs_a_choice_that_keeps_the_files() {
 }
 
 #[tokio::test]
+async fn commands_still_write_to_the_paths_of_volumes_from_before_the_update() {
+    let mut first = release();
+    first["processes"]["web"]["volumes"] = json!([{"path": "/data"}]);
+    let demo = Demo::with(first, json!({"web": 1})).await;
+    let migration = include_str!("../../../layer1/controller/migrations/V78__temporary_paths.sql");
+    demo.sql(migration.split_once("\n\n").unwrap().1).await;
+    assert_eq!(one_off(&demo, "demo").await, Value::Null);
+    assert_eq!(demo.host.jobs()[0]["config"].get("read_only_paths"), None);
+
+    demo.succeeds("-a demo cron add @yearly worker").await;
+    let [listed] = &demo.api().unsafe_apps().await.unwrap()[..] else { panic!("not one app") };
+    assert!(listed.fix.contains("`flynn -a demo volume add web:/data`"), "{listed:?}");
+    demo.succeeds("-a demo volume add --per-job web:/data").await;
+    assert!(demo.api().unsafe_apps().await.unwrap().is_empty());
+}
+
+#[tokio::test]
 async fn a_schedule_creates_the_volume_of_its_process_type() {
     let demo = in_group().await;
     let created = serve_volumes(&demo);

@@ -233,12 +233,12 @@ fn validate_check(check: HealthCheck) -> Result<HealthCheck, SettingError> {
     }
 }
 
-/// Explains why a release command or another one-off job cannot write to the paths of volumes that are not shared.
+/// Explains why a release command or another one-off job cannot store files at the paths of volumes that are not shared.
 pub fn read_only_volumes_note(release: &crate::Release, command: &str) -> Option<String> {
     let volumes: Vec<String> = release.undecided_volumes().map(|name| name.to_string()).collect();
     let first = volumes.first()?;
     Some(format!(
-        "{command} runs without the app's volumes ({}), and cannot write there. To share one with it: \
+        "{command} runs without the app's volumes ({}), and cannot store files there. To share one with it: \
          `flynn volume add {first}`. To let it write temporary files: `flynn volume add --per-job {first}`",
         volumes.join(", ")
     ))

@@ -204,6 +204,7 @@ pub const MIGRATIONS: Migrations = &[
     ("V75__domain_arrivals", include_str!("../../migrations/V75__domain_arrivals.sql")),
     ("V76__replaced_uploads", include_str!("../../migrations/V76__replaced_uploads.sql")),
     ("V77__consents", include_str!("../../migrations/V77__consents.sql")),
+    ("V78__temporary_paths", include_str!("../../migrations/V78__temporary_paths.sql")),
 ];
 
 /// Applies the migrations, retrying until the database is available.

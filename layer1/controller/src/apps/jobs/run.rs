@@ -149,6 +149,8 @@ pub(crate) struct JobSpec {
     pub(crate) request: NewJob,
     /// The app's write-only values, for the placeholders in the job's variables.
     values: write_only::Values,
+    /// The paths of unshared volumes at which the job may write temporary files.
+    pub(super) temporary_paths: Vec<String>,
 }
 
 impl JobSpec {
@@ -163,7 +165,12 @@ impl JobSpec {
     ) -> Result<Self> {
         release_authorization::authorize(db, starter, &app, &release).await?;
         let values = variables::write_only::for_job(db, &app, &release, &request).await?;
-        Ok(Self { app, release, artifacts, request, values })
+        let mut temporary_paths = Vec::new();
+        if release.undecided_volumes().next().is_some() {
+            let id = store::apps::id(&app)?;
+            temporary_paths = store::volumes::shared::temporary_paths(db, &id).await?;
+        }
+        Ok(Self { app, release, artifacts, request, values, temporary_paths })
     }
 
     pub(crate) async fn find(

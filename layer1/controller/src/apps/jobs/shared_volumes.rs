@@ -75,13 +75,13 @@ fn one_off_requests(spec: &JobSpec) -> Requests<'_> {
 }
 
 /// The paths of the volumes that a one-off job does not get, although no user has chosen that. What it wrote there
-/// would be lost with it.
+/// would be lost with it. Volumes from before 0.7.0 are exempt, so that an update makes no command fail.
 pub(super) fn read_only_paths(spec: &JobSpec) -> Vec<String> {
     if spec.app.is_system() || !runs_own_image(spec) {
         return Vec::new();
     }
     let paths: BTreeSet<String> = spec.release.undecided_volumes().map(|name| name.path).collect();
-    paths.into_iter().collect()
+    paths.into_iter().filter(|path| !spec.temporary_paths.contains(path)).collect()
 }
 
 fn runs_own_image(JobSpec { app, release, request, .. }: &JobSpec) -> bool {

@@ -68,7 +68,7 @@ pub(crate) async fn check_deployment(
     Ok(())
 }
 
-/// The apps that already run several jobs with such a volume.
+/// The apps that already run several jobs with such a volume, or whose one-off jobs can write to its path in vain.
 pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp>> {
     let found = store::volumes::shared::undecided_with_several_jobs(db).await?;
     let describe = |(app, name, is_shared): (String, VolumeName, bool)| {
@@ -84,7 +84,15 @@ pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp
         };
         UnsafeApp { fix: choices(&app, &name, is_shared), app, problem }
     };
-    Ok(found.into_iter().map(describe).collect())
+    let mut apps: Vec<UnsafeApp> = found.into_iter().map(describe).collect();
+
+    for (app, name) in store::volumes::shared::undecided_with_commands(db).await? {
+        let problem = format!(
+            "its schedules and release command run without the volume {name}, and lose what they write there"
+        );
+        apps.push(UnsafeApp { fix: choices(&app, &name, false), app, problem });
+    }
+    Ok(apps)
 }
 
 /// The volumes that allow only one job. Those of a compose service that have no name in its file are shared so that they

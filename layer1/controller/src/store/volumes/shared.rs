@@ -141,6 +141,25 @@ pub(crate) async fn undecided_with_several_jobs(
     uncached::all(db, query, &[], read).await
 }
 
+/// The paths of the unshared volumes that the app had before the update to 0.7.0.
+pub(crate) async fn temporary_paths(db: &impl Db, app: &AppId) -> Result<Vec<String>> {
+    let query = "SELECT unnest(temporary_paths) AS path FROM apps WHERE id = $1::text::uuid";
+    all(db, query, &[&app.as_str()], |row| rows::text(row, "path")).await
+}
+
+/// The volumes at those paths that are still undecided, in apps with a schedule or a release command. Each comes with
+/// its app's name.
+pub(crate) async fn undecided_with_commands(db: &impl Db) -> Result<Vec<(String, VolumeName)>> {
+    let query = "SELECT apps.name::text AS app, process.key AS type, request ->> 'path' AS path \
+         FROM apps JOIN releases ON releases.id = apps.release_id, \
+           jsonb_each(releases.processes) AS process, jsonb_path_query(process.value, '$.volumes[*]') AS request \
+         WHERE apps.deleted_at IS NULL AND request ->> 'path' = ANY(apps.temporary_paths) \
+           AND NOT process.value ? 'omni' AND NOT request ?| ARRAY['name', 'per_job', 'delete_on_stop'] \
+           AND (releases.processes ? 'release' OR EXISTS (SELECT 1 FROM schedules WHERE app_id = apps.id))";
+    let read = |row: &kit_pg::Row| Ok((rows::text(row, "app")?, volume_name(row)?));
+    uncached::all(db, query, &[], read).await
+}
+
 /// Whether a policy may give the process type several jobs.
 pub(crate) async fn autoscales(db: &impl Db, app: &AppId, process_type: &str) -> Result<bool> {
     let query = "SELECT 1 FROM scaling_policies WHERE app_id = $1::text::uuid AND type = $2 AND max_count > 1";
