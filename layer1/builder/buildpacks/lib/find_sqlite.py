@@ -1,7 +1,7 @@
 """Reports the SQLite databases that the app in the working directory uses in production.
 
-Usage: find_sqlite.py TOP [EVIDENCE PATH]. TOP is the slug's root, and the app's variables are in the environment.
-Django's settings are code, so the Python buildpack evaluates them and passes each path.
+Usage: find_sqlite.py TOP [EVIDENCE [PATH]]. TOP is the slug's root, and the app's variables are in the environment.
+Django's settings are code, so the Python buildpack evaluates them and passes each path, or none if it cannot.
 
 Each database becomes a finding in $TMPDIR/findings. If a job can link it to the volume, it is also printed for
 keep_sqlite.py. A wrong path would lose data, so a path that is not certain is reported as unknown.
@@ -23,6 +23,7 @@ SERVER_VARIABLES = ("DB_HOST", "PGHOST", "TURSO_DATABASE_URL")
 SQLITE_URL = r"(?:jdbc:)?sqlite3?(?:\+\w+)?:"
 DATABASE_VARIABLE = re.compile(r"(\w+_)?(DATABASE|DB|SQLITE3?)(_(URL|URI|PATH|FILE|FILE_?NAME))?")
 NOT_WRITTEN = re.compile(r":memory:|mode=(memory|ro\b)|read[oO]nly: *true")
+READS_SETTINGS = re.compile(r"env|settings|config\(", re.IGNORECASE)
 LITERAL = r"""["'`]([\w./:?=&+-]+)["'`]"""
 JAVASCRIPT = (".js", ".mjs", ".cjs", ".jsx", ".ts", ".mts", ".tsx")
 # What precedes the location in a call that opens a database.
@@ -97,13 +98,17 @@ def first_argument(arguments: str, source: str) -> str | None:
     return literal[1] if literal else None
 
 
+def has_server() -> bool:
+    """With a database server, SQLite in the settings is the fallback for development. The controller has the same rule."""
+    return any(SERVER_URL.match(value) or name in SERVER_VARIABLES for name, value in os.environ.items())
+
+
 class Project:
     def __init__(self, top: str) -> None:
         self.top = top
         self.sources = read_sources()
-        self.is_django = Path("manage.py").exists() or any(Path().glob("*/manage.py"))
-        # With a database server, SQLite is the fallback for development.
-        self.has_server = any(SERVER_URL.match(value) or name in SERVER_VARIABLES for name, value in os.environ.items())
+        self.is_django = any("django" in read(path).lower() for path in (Path("manage.py"), *Path().glob("*/manage.py")))
+        self.has_server = has_server()
         dotenv = read(".env") + "\n" + read(".env.production")
         self.variables = dict(re.findall(r"""(?m)^(?:export +)?(\w+) *= *["']?([^"'\s]*)""", dotenv)) | dict(os.environ)
         schemas = (path for path, text in self.sources.items() if re.search(r'(?m)^\s*provider\s*=\s*"sqlite"', text))
@@ -226,13 +231,12 @@ class Project:
     def databases(self) -> list[Database]:
         finders = (self.in_variables, self.in_prisma, self.in_adonis, self.in_strapi, self.in_rails, self.in_laravel)
         configured = [database for find in finders for database in find()]
-        if self.has_server:
-            return configured
         driver = next(self.drivers(), None)
         calls = list(self.calls(driver is not None))
-        if configured:
-            # The code gets its location from those settings, and a URL in it is their default.
-            calls = [(evidence, location) for evidence, location in calls if location and not re.match(SQLITE_URL, location)]
+        if configured or self.has_server:
+            # A computed location comes from the settings. A URL is their default, unless the code reads none.
+            has_settings = configured or any(READS_SETTINGS.search(text) for text in self.sources.values())
+            calls = [(evidence, place) for evidence, place in calls if place and not (has_settings and re.match(SQLITE_URL, place))]
         elif driver and not calls:
             return [Database(driver)]
         return configured + [database for evidence, location in calls for database in self.locate(evidence, location)]
@@ -257,7 +261,9 @@ def report(database: Database, top: str) -> None:
 
 def main() -> None:
     top = os.path.realpath(sys.argv[1])
-    databases = [Database(sys.argv[2], (sys.argv[3],))] if len(sys.argv) > 2 else Project(top).databases()
+    if len(sys.argv) == 3 and has_server():
+        return
+    databases = [Database(sys.argv[2], tuple(sys.argv[3:]))] if len(sys.argv) > 2 else Project(top).databases()
     distinct = list({database.paths: database for database in reversed(databases)}.values())[::-1]
     for database in distinct if len(distinct) <= MAX_DATABASES else [Database(distinct[0].evidence)]:
         report(database, top)

@@ -7,7 +7,7 @@ check_sqlite() {
   report_sqlite
 }
 
-# Usage: report_sqlite [EVIDENCE PATH]. Without arguments, it looks for databases in the sources.
+# Usage: report_sqlite [EVIDENCE [PATH]]. Without arguments, it looks for databases in the sources.
 # shellcheck disable=SC2120 # the Python buildpack passes arguments
 report_sqlite() {
   local links directory=$top/.flynn/sqlite

@@ -185,6 +185,9 @@ test_a_generated_django_key_is_reported() {
   same "$(in_python "$risks")" repository-key
   put settings.py 'raise ValueError'
   same "$(in_python "$risks")" ''
+  echo 'ENGINE = "django.db.backends.sqlite3"' >>settings.py
+  same "$(in_python "$risks")" temporary-sqlite
+  same "$(DATABASE_URL=postgres://db/a in_python "$risks")" ''
 }
 
 test_only_a_variable_turns_on_the_debugger_of_flask() {

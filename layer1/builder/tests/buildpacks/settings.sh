@@ -126,6 +126,17 @@ test_sqlite_paths_follow_the_apps_settings() {
   same "$(sqlite_findings)" unknown
 }
 
+test_sqlite_constants_are_found_beside_a_server_or_manage_py() {
+  put requirements.txt flask
+  put manage.py 'import flask'
+  put app.py 'sqlite3.connect("a.db")' 'create_engine("sqlite:///b.db")'
+  same "$(sqlite_findings)" 'a.db b.db'
+  echo 'sqlite3.connect(name)' >>app.py
+  same "$(DATABASE_URL=postgres://db/a sqlite_findings)" 'a.db b.db'
+  put manage.py 'import django'
+  same "$(DATABASE_URL=postgres://db/a sqlite_findings)" ''
+}
+
 # Usage: sqlite_job SQL. Runs it in a new copy of the slug in $TMPDIR/slug, with the volume $TMPDIR/volume.
 sqlite_job() {
   find "$app" -mindepth 1 -delete

@@ -45,7 +45,10 @@ django_command() {
 report_django_key() { echo '{"risk": "repository-key", "evidence": "SECRET_KEY"}' >>"$TMPDIR/findings"; }
 
 # For settings that the build cannot evaluate.
-guess_django_key() { if code_matches "[\"']django-insecure-"; then report_django_key; fi; }
+guess_django_risks() {
+  if code_matches "[\"']django-insecure-"; then report_django_key; fi
+  if ! keeps_sqlite && code_matches 'db\.backends\.sqlite3'; then report_sqlite 'db.backends.sqlite3 in the settings'; fi
+}
 
 # Makes all Python processes of the app, including those of the build, use settings that suit production.
 adjust_django_settings() {
@@ -64,14 +67,14 @@ check_django_settings() {
   local manage directory file settings facts alias database
   manage=$(find_manage_py)
   has_package django || return 0
-  if [ -z "$manage" ] || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then guess_django_key && return; fi
+  if [ -z "$manage" ] || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then guess_django_risks && return; fi
   directory=$(dirname "$manage")
   file=$directory/$(django_package "$manage")/wsgi.py
   if ${is_server_added:-false} || [ ! -f "$file" ]; then file=$manage; fi
   settings=${DJANGO_SETTINGS_MODULE:-$(django_settings "$file")}
   # Errors in the settings are reported by collectstatic, or when the app starts.
   facts=$(env -C "$directory" DJANGO_SETTINGS_MODULE="$settings" python - <"$here/lib/django_settings.py" 2>/dev/null) ||
-    { guess_django_key && return; }
+    { guess_django_risks && return; }
   if grep -qx generated-key <<<"$facts"; then
     report_django_key
   fi
