@@ -162,9 +162,9 @@ async fn changes_reach_the_routes_that_share_a_restriction() {
     let routes = demo.api().app_routes("demo").await.unwrap();
     let root = routes.iter().find(|route| name(route) == "a.test").unwrap();
     let body = json!({"domain": "a.test", "service": "demo-web", "settings": {"hsts": 60}});
-    demo.put(&format!("/apps/demo/routes/{}", root.full_id().unwrap()), &body.to_string())
-        .await
-        .ok();
+    let path = format!("/apps/demo/routes/{}", root.full_id().unwrap());
+    let refused = demo.put(&path, &body.to_string()).await;
+    assert!(refused.status == 400 && refused.body.contains("update the CLI"), "{refused:?}");
     demo.fails("-a demo route update a.test --remove-user ann", "--other-routes follow").await;
     has(restricted).await;
     route("update a.test --remove-user ann --allow all --other-routes follow").await;

@@ -40,12 +40,12 @@ pub struct HttpSettings {
     /// The largest body of a request in bytes. Requests that do not state a length are refused.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_body: Option<u64>,
-    /// The networks whose clients may use the route; all if it is empty. An update without this member keeps the old
-    /// value.
+    /// The networks whose clients may use the route; all if it is empty. An update of the settings must include this
+    /// member if the route has networks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow: Vec<Network>,
-    /// Who may use the route with a password (basic authentication); everybody if it is empty. An update without this
-    /// member keeps the old value.
+    /// Who may use the route with a password (basic authentication); everybody if it is empty. An update of the
+    /// settings must include this member if the route has users.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub users: Vec<BasicUser>,
     /// Whether the route is open on purpose. Otherwise a new one inherits `allow` and `users` from the app's other

@@ -89,7 +89,7 @@ pub(super) fn route_path(app: &str, kind: RouteKind, id: &RouteId) -> String {
     path(&["apps", app, "routes", kind.as_str(), id.as_str()])
 }
 
-/// The body of an update. Settings are serialized without empty lists, but the controller keeps those that are missing.
+/// The body of an update. Settings are serialized without empty lists, but the controller requires those that the route has.
 pub(super) fn with_access_lists(route: &impl serde::Serialize) -> serde_json::Value {
     let mut body = serde_json::to_value(route).unwrap_or_default();
     if let Some(settings) = body.get_mut("settings").and_then(serde_json::Value::as_object_mut) {

@@ -119,7 +119,7 @@ pub(crate) async fn update(
     let stored = store::routes::find_of(change.tx(), &app, kind, &id).await?;
     protection::routes::check_change(controller.config(), &stored, Some(&wanted))?;
     secrets::restore(&caller, &mut wanted, &stored);
-    inheritance::keep_unnamed(&body, &mut wanted, &stored);
+    inheritance::resolve_omitted(&body, &mut wanted, &stored)?;
     let choice = inheritance::choice(&wanted);
     let is_requested = wanted.restricts_access() || stored.restricts_access();
     let is_new_pair = wanted.wanted_certificate().is_some();

@@ -82,26 +82,30 @@ pub(super) fn choice(wanted: &Route) -> Option<OtherRoutes> {
     wanted.settings.as_ref()?.other_routes
 }
 
-/// Keeps the stored lists that the body of an update does not name. Making the route public removes both.
-pub(super) fn keep_unnamed(body: &[u8], wanted: &mut Route, stored: &Route) {
-    let Some(settings) = &mut wanted.settings else { return };
+/// Refuses an update whose settings omit a stored list: some clients mean to keep it, and others to empty it. Making the
+/// route public removes both lists, and the mark `public` stays unless the body names it.
+pub(super) fn resolve_omitted(body: &[u8], wanted: &mut Route, stored: &Route) -> Result<()> {
+    let Some(settings) = &mut wanted.settings else { return Ok(()) };
     if settings.public && !stored.is_public() {
         settings.allow.clear();
         settings.users.clear();
-        return;
+        return Ok(());
     }
-    let Some(stored) = &stored.settings else { return };
+    let Some(stored) = &stored.settings else { return Ok(()) };
     let body: Value = serde_json::from_slice(body).unwrap_or_default();
     let omits = |name: &str| {
         body.get("settings").and_then(|named| named.get(name)).is_none_or(Value::is_null)
     };
     settings.public |= stored.public && omits("public");
-    if omits("allow") {
-        settings.allow.clone_from(&stored.allow);
+    for (name, is_empty) in [("users", stored.users.is_empty()), ("allow", stored.allow.is_empty())]
+    {
+        if !is_empty && omits(name) {
+            return Err(Error::invalid(format!(
+                "the settings omit the route's list `{name}`: send the list (`\"{name}\": []` empties it), or update the CLI"
+            )));
+        }
     }
-    if omits("users") {
-        settings.users.clone_from(&stored.users);
-    }
+    Ok(())
 }
 
 /// Stores and announces routes that are new, or whose restrictions have changed.
