@@ -202,3 +202,17 @@ async fn the_gaps_of_earlier_versions_are_listed_until_they_are_closed() {
         assert_eq!(routes(&demo, "demo").await, closed);
     }
 }
+
+#[tokio::test]
+async fn another_app_opens_a_restricted_service_only_on_purpose() {
+    let demo = start().await;
+    demo.succeeds("-a demo route add a.test --add-user ann").await;
+    demo.empty_app("other").await;
+    demo.add_route("other", "own.test", json!({})).await;
+    for words in ["add x.test", "add own.test/x", "add tcp", "update own.test"] {
+        demo.fails(&format!("-a other route {words} -s demo-web"), "add `--public`").await;
+    }
+    for words in ["add x.test --public", "add x.test/api", "add tcp --public", "add a.test/docs"] {
+        demo.succeeds(&format!("-a other route {words} -s demo-web")).await;
+    }
+}

@@ -103,6 +103,15 @@ pub(crate) async fn may_be_restricted(db: &impl Db, app: &AppId, domain: &str) -
     scalar(db, &query, &[&parent(app), &domain]).await
 }
 
+/// The HTTP routes of other apps to a service that may restrict access.
+pub(crate) async fn of_others_to(db: &impl Db, app: &AppId, service: &str) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND type = 'http' AND parent_ref <> $1 AND routes.service = $2 \
+           AND {MAY_RESTRICT}"
+    );
+    all(db, &query, &[&parent(app), &service], from_row).await
+}
+
 /// The routes of an app, and those of any app on its domains or on `domain`.
 pub(crate) async fn around(db: &impl Db, app: &AppId, domain: &str) -> Result<Vec<Route>> {
     let query = format!(

@@ -267,6 +267,9 @@ async fn insert(
     }
     let order = managed::expect(change, orders, app, &mut route).await?;
     let guards = Box::pin(inheritance::inherit(change, app, &mut route, has_original)).await?;
+    if is_new {
+        Box::pin(inheritance::refuse_bypass(change, app, &route)).await?;
+    }
     let mut stored = store::routes::insert(change, route, order == Order::ReplacesUpload).await?;
     // The controller copies a domain together with its paths.
     if caller.is_some() {
@@ -440,6 +443,7 @@ async fn replace(
     if reaches_other_pages || (is_port && route.restricts_access() && !stored.restricts_access()) {
         // It keeps the restrictions that it has, like a copy.
         guards = Box::pin(inheritance::inherit(change, app, &mut route, !is_port)).await?;
+        Box::pin(inheritance::refuse_bypass(change, app, &route)).await?;
     }
 
     let updated = store::routes::update(change, &id, route, order == Order::ReplacesUpload).await?;

@@ -15,7 +15,7 @@ use kit_ids::AppId;
 use kit_pg::GenericClient;
 use serde_json::Value;
 
-use self::rules::{Access, Origin, Routes};
+use self::rules::{Access, Origin, Routes, serves};
 use super::{ClusterDomain, is_whole_domain, label, limits};
 use crate::error::{Error, Result};
 use crate::identity::audit;
@@ -68,6 +68,36 @@ pub(super) async fn inherit(
         Routes::new(owner, removed.into_iter().map(|old| Route { domain: String::new(), ..old }));
     removed.inherit(route, origin);
     Ok(removed.guards_for(route))
+}
+
+/// Refuses a route that is still open after [`inherit`] if another app restricts its service. Passwords are not copied
+/// from there, because later changes would not reach the copy.
+pub(super) async fn refuse_bypass(change: &Change<'_>, app: &AppId, route: &Route) -> Result<()> {
+    let is_port = route.kind == RouteKind::Tcp;
+    if !(is_port || serves(route)) || route.restricts_access() || route.is_public() {
+        return Ok(());
+    }
+    let db = change.tx();
+    let others = store::routes::of_others_to(db, app, &route.service).await?;
+    if !others.iter().any(|other| serves(other) && other.restricts_access())
+        || store::apps::find(db, app.as_str()).await?.is_system()
+    {
+        return Ok(());
+    }
+    if !is_port {
+        // A path opens nothing that the route above it already serves.
+        let around = store::routes::around(db, app, &route.domain).await?;
+        if !Routes::new(store::routes::parent(app), around).is_entry(route) {
+            return Ok(());
+        }
+    }
+    let restrict =
+        if is_port { "" } else { "Restrict this route with `--add-user` or `--allow`. " };
+    Err(Error::invalid(format!(
+        "an open route to the service {} would bypass the restrictions of another app's route to it. {restrict}To open \
+         it to everybody, add `--public`",
+        route.service
+    )))
 }
 
 /// Drops what applies only to one request, and the mark `public` of a restricted route.

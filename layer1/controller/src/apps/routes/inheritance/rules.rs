@@ -66,7 +66,7 @@ fn site(route: &Route) -> Site {
 }
 
 /// Whether the route forwards HTTP requests to its service.
-fn serves(route: &Route) -> bool {
+pub(super) fn serves(route: &Route) -> bool {
     route.kind == RouteKind::Http && !route.shadowed && route.redirect_to.is_none()
 }
 
@@ -184,7 +184,7 @@ impl Routes {
         found
     }
 
-    fn is_entry(&self, route: &Route) -> bool {
+    pub(super) fn is_entry(&self, route: &Route) -> bool {
         route.strips_prefix()
             || self
                 .above(route)
