@@ -197,14 +197,16 @@ async fn update(
     let held = store::sso::roles(change.tx(), user).await?;
     let changes = person.profile.changes(&mappings(settings), &held, true);
     let mut noted = Vec::new();
+    let mut apps = Vec::new();
     for (team, sources) in changes {
         store::sso::set_role(change, user, team.as_deref(), sources).await?;
         if let Some(team) = team.as_deref().filter(|_| sources.role().is_none()) {
-            store::grants::leave_team(change, user, team).await?;
+            apps.extend(store::grants::leave_team(change, user, team).await?);
         }
         noted.push(serde_json::json!({ "team": team, "role": sources.role() }));
     }
     audit::note("roles", Some(noted).filter(|noted| !noted.is_empty()));
+    audit::note("apps", Some(apps).filter(|apps| !apps.is_empty()));
     Ok(())
 }
 

@@ -193,9 +193,7 @@ async fn revoke_unmapped(
     for identity in store::sso::identities(change.tx()).await? {
         let Some(user) = &identity.user_id else { continue };
         let mappings = if identity.person.issuer == issuer { mappings } else { &[] };
-        for team in revoke_roles(change, user, &identity.person.profile, mappings).await? {
-            store::grants::leave_team(change, user, &team).await?;
-        }
+        revoke_roles(change, user, &identity.person.profile, mappings).await?;
     }
     if let Some(user) = caller.user()
         && store::grants::role(change.tx(), &user.id, &Scope::Cluster).await?.is_none()
@@ -207,20 +205,17 @@ async fn revoke_unmapped(
     Ok(())
 }
 
-/// Returns the teams on which the user no longer has a role.
 pub(super) async fn revoke_roles(
     change: &Change<'_>,
     user: &str,
     profile: &Profile,
     mappings: &[Mapping<'_>],
-) -> Result<Vec<String>> {
+) -> Result<()> {
     let held = store::sso::roles(change.tx(), user).await?;
-    let mut left = Vec::new();
     for (team, sources) in profile.changes(mappings, &held, false) {
         store::sso::set_role(change, user, team.as_deref(), sources).await?;
-        left.extend(team.filter(|_| sources.role().is_none()));
     }
-    Ok(left)
+    Ok(())
 }
 
 /// Fails unless the caller can log in with these settings. For a key, any cluster admin will do.

@@ -129,6 +129,21 @@ async fn groups_give_roles_and_take_only_those_away() {
 }
 
 #[tokio::test]
+async fn a_removed_mapping_keeps_the_roles_on_apps() {
+    let world = World::start().await;
+    let dev = world.log_in("dev", &["devs"]).await;
+    world.server.team_app("shop", "cart").await;
+    world.server.grant("dev@example.com", "admin", On::App("cart")).await;
+    let mut unmapped = world.provider.settings();
+    unmapped.domains = vec!["example.com".to_owned()];
+    unmapped.mappings.clear();
+    world.server.api().set_sso(&unmapped).await.unwrap();
+    let kept = roles(&dev).await;
+    assert!(kept.len() == 1 && kept[0].ends_with(":admin"), "{kept:?}");
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn an_existing_account_is_linked_only_with_its_password() {
     let world = World::start().await;
     let (World { server, provider, .. }, anonymous) = (&world, world.server.anonymous());
