@@ -6,8 +6,10 @@ use std::{fmt, io};
 
 use kit_tls::{ACME_TLS, Identity, TlsError};
 use rustls::ServerConfig;
+use rustls::client::verify_server_name;
 use rustls::crypto::CryptoProvider;
-use rustls::server::{ClientHello, ResolvesServerCert};
+use rustls::pki_types::ServerName;
+use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::LazyConfigAcceptor;
@@ -25,8 +27,15 @@ pub(crate) fn certified_key(cert: &str, key: &str) -> Result<Arc<CertifiedKey>, 
     Identity::from_pem(cert, key).map(|identity| identity.certified_key())
 }
 
+/// Whether clients accept the certificate's names for this host.
+pub(crate) fn covers(certificate: &CertifiedKey, host: &str) -> bool {
+    let Ok(name) = ServerName::try_from(host) else { return false };
+    let leaf = certificate.end_entity_cert().and_then(ParsedCertificate::try_from);
+    leaf.is_ok_and(|leaf| verify_server_name(&leaf, &name).is_ok())
+}
+
 /// The certificates for names without one of their own.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(crate) struct ClusterCertificates {
     current: Option<Arc<CertifiedKey>>,
     former: Vec<(String, Arc<CertifiedKey>)>,
@@ -44,7 +53,7 @@ impl ClusterCertificates {
     }
 
     /// A former domain keeps its certificate, for itself and the names directly below it.
-    fn for_name(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+    pub(crate) fn for_name(&self, name: &str) -> Option<Arc<CertifiedKey>> {
         let parent = name.split_once('.').unwrap_or_default().1;
         let of = |name: &str| self.former.iter().find(|(it, _)| it.eq_ignore_ascii_case(name));
         let former = of(name).or_else(|| of(parent)).map(|(_, certificate)| certificate);

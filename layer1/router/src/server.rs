@@ -167,7 +167,8 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
         tracing::warn!(%error, "starting alongside another router without the current routes");
     }
     let mut saved = disk.load();
-    let shared = shared(&config, &deps, saved.page.take());
+    let certificates = ClusterCertificates::new(&config).map_err(StartError::Certificate)?;
+    let shared = shared(&config, &deps, certificates, saved.page.take());
     let sockets = Sockets::bind(&config, &shared)?;
     let api_socket = listen::listener(config.api)?;
     let (hub, status_report) =
@@ -232,7 +233,12 @@ fn open(config: &Config) -> Result<Disk, StartError> {
     })
 }
 
-fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>) -> Arc<Shared> {
+fn shared(
+    config: &Config,
+    deps: &Deps,
+    cluster_certificates: ClusterCertificates,
+    page: Option<Vec<u8>>,
+) -> Arc<Shared> {
     let pages = Pages::default();
     // The saved page is used only while one is configured.
     if let Some(page) = page.filter(|_| config.error_page_url.is_some()) {
@@ -251,7 +257,7 @@ fn shared(config: &Config, deps: &Deps, page: Option<Vec<u8>>) -> Arc<Shared> {
         proxy_protocol: config.proxy_protocol,
         trusted_proxies: config.trusted_proxies.clone(),
         https_port: OnceLock::new(),
-        has_cluster_certificate: config.default_certificate.is_some(),
+        cluster_certificates,
         clock: deps.clock.clone(),
         started: deps.clock.mono(),
         cgroup: config.cgroup.clone(),
@@ -285,7 +291,7 @@ struct Sockets {
 
 impl Sockets {
     fn bind(config: &Config, shared: &Arc<Shared>) -> Result<Self, StartError> {
-        let default = ClusterCertificates::new(config).map_err(StartError::Certificate)?;
+        let default = shared.cluster_certificates.clone();
         let workers = config.workers.max(1);
         let mut sockets = Self {
             addrs: Vec::new(),

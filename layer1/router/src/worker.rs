@@ -19,6 +19,7 @@ use tokio_util::task::TaskTracker;
 
 use crate::admission::{Admission, Quota};
 use crate::app_log::AppLog;
+use crate::certificates::ClusterCertificates;
 use crate::connection::{self, ConnectionState, Listener};
 use crate::counters::Counters;
 use crate::demand::Demand;
@@ -47,8 +48,7 @@ pub(crate) struct Shared {
     pub(crate) trusted_proxies: Vec<Network>,
     /// The default HTTPS port, known once it is listened on.
     pub(crate) https_port: OnceLock<u16>,
-    /// Whether domains without a certificate of their own are served by HTTPS too.
-    pub(crate) has_cluster_certificate: bool,
+    pub(crate) cluster_certificates: ClusterCertificates,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) started: Mono,
     /// The directory of the control group with the router's memory limit.

@@ -4,6 +4,7 @@
 use ::http::{Request, Response, StatusCode};
 
 use super::{ReplyBody, access, reply, request};
+use crate::certificates;
 use crate::connection::Peer;
 use crate::table::Target;
 use crate::worker::Worker;
@@ -55,8 +56,8 @@ pub(super) fn respond<B>(
     Some(reply::moved(&format!("{scheme}://{domain}{new_port}{new_path}{query}")))
 }
 
-/// Replaces a request for a password over plain HTTP with a redirect to HTTPS, even if that means the cluster's
-/// certificate, unless the route's users have turned the redirect off.
+/// Replaces a request for a password over plain HTTP with a redirect to HTTPS if the certificate that is served there
+/// covers the host, unless the route's users have turned the redirect off.
 pub(super) fn protect_password<B>(
     worker: &Worker,
     peer: &Peer,
@@ -74,8 +75,10 @@ pub(super) fn protect_password<B>(
     let root = shared.tables.find(worker.index, port, request::host(request), "/");
     let choice = |route: &Target| route.settings.as_ref()?.https_redirect;
     let is_off = choice(target).or_else(|| choice(root.as_deref()?)) == Some(false);
-    let has_certificate = shared.has_cluster_certificate
-        || root.as_ref().is_some_and(|root| root.certificate.is_some());
+    let (name, _) = split_port(request::host(request));
+    let own = root.as_ref().and_then(|root| root.certificate.clone());
+    let served = own.or_else(|| shared.cluster_certificates.for_name(name));
+    let has_certificate = served.is_some_and(|served| certificates::covers(&served, name));
     if is_off || !has_certificate || shared.https_port.get().is_none() {
         return refusal;
     }

@@ -96,7 +96,7 @@ async fn behind_a_trusted_proxy_its_clients_count() {
 
 #[tokio::test]
 async fn a_password_is_not_requested_over_plain_http() {
-    let (cert, key) = pair(&["default.x"]);
+    let (cert, key) = pair(&["h.x"]);
     let default = router::KeyPairPem { cert, key: router_api::PrivateKeyPem::new(&key) };
     let router = Router::start_with(|config| config.default_certificate = Some(default)).await;
     let backend = Backend::echo().await;
@@ -104,12 +104,18 @@ async fn a_password_is_not_requested_over_plain_http() {
     let path = Route { path: "/a/".to_owned(), ..http_route(2, "h.x", "web") };
     let path = with(HttpSettings { users, ..HttpSettings::default() }, path);
     router.sources.set_addrs("web", &[backend.addr]);
-    router.serve(&[http_route(1, "h.x", "web"), path.clone()]).await;
+    let uncovered = Route { settings: path.settings.clone(), ..http_route(3, "other.x", "web") };
+    router.serve(&[http_route(1, "h.x", "web"), path.clone(), uncovered]).await;
     router.backends(1).await;
 
     let location = ask(&router, "").await.header("location");
     assert_eq!(location, Some(format!("https://h.x:{}/a?b", router.https().port())));
     assert_eq!(get_host(router.http(), "h.x", "/x/../A").await.status, 308);
+    assert_eq!(
+        get_host(router.http(), "other.x", "/").await.status,
+        401,
+        "no certificate covers it"
+    );
     assert_eq!(get_host(router.http(), "h.x", "/").await.status, 200);
     assert_eq!(ask(&router, "X-Forwarded-Proto: https\r\n").await.status, 401, "a CDN would loop");
 
