@@ -64,6 +64,16 @@ async fn a_move_takes_the_database_and_its_password_from_the_former_team() {
     assert_eq!(setup.exposure().await, []);
     assert_eq!(setup.accept(&known), [false, false]);
     assert_eq!(setup.accept(&setup.password().await), [false, true]);
+
+    // The app stays in its team while the former server keeps the old copy.
+    let refused = setup.user.flynn("-a shop team move old").await;
+    let purge = refused.err.split('`').find_map(|part| part.strip_prefix("flynn resource purge "));
+    assert!(refused.status == 1 && purge.is_some(), "{refused:?}");
+    assert_eq!(setup.cluster.get("/apps/shop").await.ok()["team"], "new");
+    let purged = setup.user.flynn(&format!("resource purge -y {}", purge.unwrap())).await;
+    assert_eq!(purged.status, 0, "{purged:?}");
+    let output = setup.user.flynn("-a shop team move old").await;
+    assert_eq!(output.status, 0, "{output:?}");
 }
 
 #[tokio::test]

@@ -1,16 +1,59 @@
 //! Starts the operations that take a former team's access to an app's databases away.
 
+use access::Role;
 use controller_api::OperationKind::{Move, Rotate};
 use controller_api::{App, AppMove, ExposedDatabase, Operation, OperationRequest};
 use kit_http::ApiError;
 
 use crate::apps::author::Author;
-use crate::apps::resources::operations;
-use crate::error::Result;
+use crate::apps::resources::{moves, operations, servers};
+use crate::error::{Result, optional};
+use crate::identity::accounts::scope;
 use crate::identity::audit;
 use crate::identity::auth::Caller;
+use crate::state::Controller;
 use crate::store::change::Change;
 use crate::store::{self, audit_draft};
+
+/// Refuses a move whose database could not follow the app, because its target keeps an old copy. This calls that server,
+/// so it runs before any lock is taken.
+pub(super) async fn check_old_copies(
+    controller: &Controller,
+    caller: &Caller,
+    app: &str,
+    team: &str,
+) -> Result<()> {
+    // The move itself refuses this caller.
+    if caller.rights.role_on_team(team) < Some(Role::Admin) {
+        return Ok(());
+    }
+    let client = controller.client().await?;
+    let app = App { team: team.to_owned(), ..scope::app(&client, caller, app, Role::Admin).await? };
+    let mut databases = Vec::new();
+    for resource in store::resources::of_app(&client, &store::apps::id(&app)?).await? {
+        let (Some(id), Some(provider)) = (&resource.id, &resource.provider) else { continue };
+        let owned = store::resources::find(&client, id).await?;
+        let is_own = moves::owner(&client, &owned, &app).await?.id == app.id;
+        let provider = optional(store::providers::find(&client, provider.as_str()).await)?;
+        let movable = provider.filter(|provider| is_own && moves::engine(&provider.name).is_ok());
+        databases.extend(movable.map(|provider| (provider, owned.resource)));
+    }
+    drop(client);
+
+    for (provider, database) in databases {
+        if let Some(server) =
+            servers::blocked_target(controller, &provider, &app, &database).await?
+        {
+            let text = format!(
+                "cannot move the app's {0} database to {1}, which keeps an old copy of it: delete that copy with \
+                 `flynn resource purge {0} {2} --server {1}`, and try again",
+                provider.name, server.name, database.external_id
+            );
+            return Err(ApiError::conflict(text).into());
+        }
+    }
+    Ok(())
+}
 
 /// Queues what the request asks for, and removes from `exposed` what those operations resolve. A database moves first, so
 /// that the former team's server never gets the new password. The rotation also runs if the move fails.

@@ -29,6 +29,9 @@ pub(crate) async fn put(
     JsonBody(request): JsonBody<AppMove>,
 ) -> Result<Json<MovedApp>> {
     let team = request.team.clone();
+    if request.move_databases {
+        Box::pin(databases::check_old_copies(&controller, &caller, &app, &team)).await?;
+    }
     let mut client = controller.client().await?;
     let mut change = begin(&mut client, Some(&caller)).await?;
     let id = store::apps::id(&scope::app(change.tx(), &caller, &app, Role::Admin).await?)?;

@@ -29,7 +29,9 @@ use serde_json::Value;
 
 pub(crate) use self::names::{behind_alias, publish};
 pub(crate) use self::options::{check_options, configure, options_like};
-pub(crate) use self::selection::{select, select_for_copy, select_former, select_target};
+pub(crate) use self::selection::{
+    blocked_target, select, select_for_copy, select_former, select_target,
+};
 pub(crate) use self::variables::expected_id;
 use super::engines;
 use crate::apps::protection::shared_mysql;

@@ -95,6 +95,23 @@ pub(crate) async fn list(
     Ok(copies)
 }
 
+/// Whether a team's server keeps the old copy of a database that has moved away from it.
+pub(super) async fn has_old_copy(
+    controller: &impl Backends,
+    provider: &Provider,
+    server: &App,
+    id: &str,
+) -> Result<bool> {
+    let client = controller.client().await?;
+    let former = store::kept_copies::former_servers(&client, provider, MAX_AGE).await?;
+    drop(client);
+    if !former.contains(&(id.to_owned(), Some(server.name.clone()))) {
+        return Ok(false);
+    }
+    let reasons = BTreeMap::from([(id.to_owned(), KeptReason::Moved)]);
+    Ok(!kept_on(controller, Server::new(server.clone(), provider), reasons).await.is_empty())
+}
+
 /// A removed database on the server of another team than its app's.
 pub(crate) struct Foreign {
     pub(crate) record: Placed,

@@ -7,7 +7,7 @@ use kit_pg::GenericClient;
 
 use super::creation::{self, NewServer};
 use super::size::{self, Size};
-use super::{Placement, Server, has_own_providers, isolation, options};
+use super::{Placement, Server, has_own_providers, isolation, options, removed};
 use crate::apps::protection::shared_mysql;
 use crate::apps::resources::engines;
 use crate::apps::resources::operations::install_hint;
@@ -108,6 +108,41 @@ async fn select_for(
     // The audit entry of a request belongs to the change that stores its resource.
     let app = audit_draft::scope(None, Box::pin(request.find_or_create(controller))).await?;
     Ok(Placement::Team(Box::new(Server::new(app, provider))))
+}
+
+/// The server in the team of `owner` that a move without options would select, if it keeps an old copy of the database.
+pub(crate) async fn blocked_target(
+    controller: &impl Backends,
+    provider: &Provider,
+    owner: &App,
+    database: &Resource,
+) -> Result<Option<App>> {
+    let client = controller.client().await?;
+    let (_, current) = options::server_of(&client, provider, database).await?;
+    let Some(source) = current.filter(|server| server.team_name() != owner.team_name()) else {
+        return Ok(None);
+    };
+    let like = options::options_like(&client, provider, database).await?;
+    let kind = if owner.is_preview() { ServerKind::Previews } else { ServerKind::Team };
+    let target = super::list(&client).await?.into_iter().rfind(|server| {
+        server.team_name() == owner.team_name()
+            && server.database_provider() == Some(provider.name.as_str())
+            && server.server_kind() == Some(kind)
+            && server.database_version() == like.version.as_deref()
+    });
+    let Some(target) = target else { return Ok(None) };
+    let replicas = options::size_of(&client, &source).await?.replicas;
+    drop(client);
+
+    if like.dedicated
+        || !removed::has_old_copy(controller, provider, &target, &database.external_id).await?
+    {
+        return Ok(None);
+    }
+    let gets_own_server = provider.name == isolation::PROVIDER
+        && !owner.is_preview()
+        && would_have_replicas(controller, owner, replicas).await?;
+    Ok((!gets_own_server).then_some(target))
 }
 
 /// Whether a MySQL database would have replicas on its team's server, which may not exist yet.
