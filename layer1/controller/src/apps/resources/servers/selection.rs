@@ -139,7 +139,7 @@ pub(crate) async fn blocked_target(
     {
         return Ok(None);
     }
-    let gets_own_server = provider.name == isolation::PROVIDER
+    let gets_own_server = provider.name == shared_mysql::PROVIDER
         && !owner.is_preview()
         && would_have_replicas(controller, owner, replicas).await?;
     Ok((!gets_own_server).then_some(target))
