@@ -180,6 +180,18 @@ async fn changes_reach_the_routes_that_share_a_restriction() {
     route(&format!("remove demo.{DOMAIN}")).await;
     declare(&demo, &[("d.test", "/")]).await;
     has("d.test, d.test/api bot").await;
+
+    // A path that only repeats its domain's password is concerned by a list below a public domain, and keeps the password.
+    for words in
+        ["update d.test --add-user ann", "add d.test/x --rate-limit 100/m", "add p.test --public"]
+    {
+        route(words).await;
+    }
+    demo.fails("-a demo route add p.test/x --allow 192.0.2.1", "also concerns d.test/x. Add").await;
+    route("add p.test/x --allow 192.0.2.1 --other-routes follow").await;
+    let followed = "d.test ann, d.test/api bot, d.test/x ann 192.0.2.1, p.test public, \
+        p.test/api bot, p.test/x 192.0.2.1";
+    has(followed).await;
 }
 
 #[tokio::test]

@@ -435,7 +435,12 @@ impl Routes {
             let is_whole = alias.path == other.path;
             // Such a route has only what a new path has replaced.
             let is_outdated = before.is_none() && Access::of(&other) == old;
-            if is_whole && other.restricts_access() && !is_outdated {
+            // A path that only repeats the restrictions of another domain is as concerned as that domain.
+            let only_repeats = is_new
+                && original.is_guard(route)
+                && !original.has_own(&alias.route)
+                && Access::of(&alias.route) != old;
+            if is_whole && other.restricts_access() && !is_outdated && !only_repeats {
                 if Access::of(&alias.route) == old {
                     added.fill(&mut other);
                     self.put(other);
@@ -455,6 +460,9 @@ impl Routes {
                     settings.allow = access.allow.to_vec();
                     settings.users = access.users.to_vec();
                     settings.public = false;
+                    if only_repeats {
+                        Access::of(&alias.route).fill(&mut other);
+                    }
                 } else {
                     other = guard_below(&other, &alias.path, route);
                 }
