@@ -10,6 +10,8 @@ async fn consents_are_listed_audited_limited_and_removed() {
     let mut demo = Demo::start().await;
     let added = "2| Accepted for demo: temporary-sqlite. Every deployment and restart deletes the SQLite database.";
     demo.check("-a demo consent add temporary-sqlite", 0, &[added]).await;
+    demo.fails("-a demo consent add public-site foo", "has no subject").await;
+    demo.fails("-a demo consent add unverified-server", "needs a subject").await;
     demo.succeeds("-a demo consent add unverified-server ab:cd").await;
     let audit = demo.get("/audit?count=1").await.ok();
     assert_eq!(audit[0]["detail"], json!({"risk": "unverified-server", "subject": "ab:cd"}));

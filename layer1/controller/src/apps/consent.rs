@@ -33,6 +33,24 @@ pub(crate) fn check_subject(subject: &str) -> Result<()> {
     Ok(())
 }
 
+/// Refuses a consent that no refusal asks for, because it would allow nothing.
+fn check_scope(risk: Risk, subject: &str) -> Result<()> {
+    let problem = match risk {
+        Risk::TemporarySqlite
+        | Risk::PublicSite
+        | Risk::RepositoryKey
+        | Risk::InternetAccess
+        | Risk::SharedDatabaseServer
+        | Risk::DetachData => (!subject.is_empty()).then_some("has no subject: leave it out"),
+        Risk::UnverifiedServer => {
+            subject.is_empty().then_some("needs a subject: add the one that the refusal names")
+        }
+        // It has a subject only if the restore creates the app.
+        Risk::IncompleteRestore => None,
+    };
+    problem.map_or(Ok(()), |problem| Err(Error::invalid(format!("the risk {risk} {problem}"))))
+}
+
 /// `GET /apps/A/consents`
 pub(crate) async fn list(
     controller: Controller,
@@ -53,12 +71,15 @@ pub(crate) async fn add(
 ) -> Result<Json<Consent>> {
     let NewConsent { risk, subject } = new;
     check_subject(&subject)?;
+    check_scope(risk, &subject)?;
+    let author = Some(author.name()).filter(|name| !name.is_empty());
+    let author = author.unwrap_or_else(|| caller.name());
 
     let mut client = controller.client().await?;
     let change = Change::begin(&mut client).await?;
     let app = store::apps::find_id(change.tx(), &app).await?;
     caller.require(&store::apps::lock(&change, &app).await?, risk.role())?;
-    store::consents::add(&change, &app, risk, &subject, &author.name()).await?;
+    store::consents::add(&change, &app, risk, &subject, &author).await?;
     let consents = store::consents::of_app(change.tx(), &app).await?;
     if consents.len() > MAX_CONSENTS {
         return Err(Error::invalid(format!("an app can have at most {MAX_CONSENTS} consents")));

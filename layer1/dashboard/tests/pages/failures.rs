@@ -77,7 +77,7 @@ async fn the_risk_of_a_refused_build_is_accepted_and_its_consent_removed() {
     let git = Some(GitSource::parse(URL));
     api.create_build("shop", &NewBuild { git, ..NewBuild::default() }).await.unwrap();
     let risk = Risk::PublicSite;
-    let required = ConsentRequired { app: "shop".to_owned(), risk, subject: "<b>".to_owned() };
+    let required = ConsentRequired { app: "shop".to_owned(), risk, subject: String::new() };
     fail(&api, required.failure("the site is public", "add a password")).await;
     let page = deployer.get("/apps/shop/builds/1").await.body;
     assert!(page.contains("Accept this risk") && page.contains("1/fix/consent"), "{page}");
@@ -86,9 +86,13 @@ async fn the_risk_of_a_refused_build_is_accepted_and_its_consent_removed() {
     assert_eq!(accepted.location, "/apps/shop/builds/2", "{accepted:?}");
     let remove = "/apps/shop/consents/public-site/remove";
     let page = deployer.get("/apps/shop/settings").await.body;
-    assert!(page.contains("public-site &#60;b") && page.contains(remove), "{page}");
+    assert!(page.contains(remove), "{page}");
     assert_eq!(deployer.post(remove, &[]).await.status, 303);
     assert_eq!(api.consents("shop").await.unwrap(), []);
+
+    api.add_consent("shop", Risk::IncompleteRestore, "<b>").await.unwrap();
+    let page = deployer.get("/apps/shop/settings").await.body;
+    assert!(page.contains("incomplete-restore &#60;b"), "{page}");
 }
 
 #[tokio::test]
