@@ -11,7 +11,7 @@ pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
 
 fn finding(UnsafeApp { app, problem, fix }: &UnsafeApp) -> Finding {
     Finding::warning("app-unsafe", format!("{app}: {problem}"))
-        .why("Flynn prevents this for new apps, but does not change one that is running")
+        .why("this can expose or lose data, and Flynn does not change a running app by itself")
         .next(fix)
 }
 
