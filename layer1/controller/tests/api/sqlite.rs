@@ -2,6 +2,7 @@
 
 use controller_api::{
     BuildResult, BuildStep, ConsentRequired, NewBuildDeployment, Promotion, Release, Risk,
+    VolumesChange,
 };
 use kit_http::ClientError;
 use serde_json::{Value, json};
@@ -81,6 +82,18 @@ async fn a_database_gets_a_volume_or_its_build_is_refused() {
     drop(api.promote("live", &promotion).await.unwrap());
     assert_eq!(volumes(&api.app_releases("live").await.unwrap()[0]), KEPT);
 
+    // The volume stays, even if another process type would still mount it.
+    let removal =
+        |path: &str| VolumesChange { remove: vec![path.to_owned()], ..Default::default() };
+    let unmount = removal("/var/lib/sqlite");
+    let error = api.change_volumes("shop", "web", &unmount).await.unwrap_err();
+    let required = ConsentRequired::from_error(error.api().unwrap()).unwrap();
+    assert_eq!(required.risk, Risk::TemporarySqlite);
+    let mut unmounted = json!(Release { id: None, ..release.clone() });
+    unmounted["processes"]["web"]["volumes"] = json!([]);
+    let unmounted = unmounted.to_string();
+    assert_eq!(server.post("/releases", &unmounted).await.status, 409);
+
     // The volume that was added for another path does not hold this database.
     let error = build(&server, "shop", unknown()).await.unwrap_err();
     let refusal = error.api().unwrap();
@@ -104,13 +117,22 @@ async fn a_database_gets_a_volume_or_its_build_is_refused() {
         );
     }
 
+    make_current(&server, &build(&server, "notes", known()).await.unwrap()).await;
+    let error = api.change_volumes("notes", "web", &removal("/app/data")).await.unwrap_err();
+    assert!(error.api().unwrap().message.contains("web:/app/data keeps"), "{error}");
+    with_server["processes"]["web"]["volumes"] = json!([]);
+    server.post("/releases", &with_server.to_string()).await.ok();
+
     for app in ["cache", "shop"] {
-        api.add_consent(app, Risk::TemporarySqlite, "").await.unwrap();
+        let consent = api.add_consent(app, Risk::TemporarySqlite, "").await.unwrap();
+        assert_eq!(consent.author, "cluster key");
     }
     for finding in [known(), unknown()] {
         assert!(volumes(&build(&server, "cache", finding).await.unwrap()).is_empty());
     }
     assert_eq!(volumes(&build(&server, "shop", known()).await.unwrap()), KEPT);
+    make_current(&server, &release).await;
+    server.post("/releases", &unmounted).await.ok();
 }
 
 #[tokio::test]

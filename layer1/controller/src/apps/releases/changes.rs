@@ -102,6 +102,7 @@ pub(crate) async fn volumes(
     })?;
     // A mistake in the request, such as an unknown volume, is reported before a lack of space.
     capacity?;
+    super::sqlite::check_removal(change.tx(), &edit.app, &edit.base, &edit.release).await?;
     volumes::requests::check_offered(&change, &caller, &edit.app, &edit.release, &edit.base)
         .await?;
     let part = |release: &Release| {

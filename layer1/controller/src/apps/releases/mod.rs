@@ -84,6 +84,7 @@ pub(crate) async fn create(
         variable_names::check(change.tx(), &app, &release, &current).await?;
     }
     if release.artifacts == current.artifacts {
+        sqlite::check_removal(change.tx(), &locked, &current, &release).await?;
         release.record_removed_volumes(current.volume_names());
     }
     references::forget_overwritten(&mut release, &current);

@@ -101,11 +101,54 @@ pub(super) async fn check_links(
     }
     let text = format!(
         "the volume {NAME} has the app's SQLite database, but this build does not find its path, so the app would \
-         start without its data. Open the database at a constant path again. If the app no longer needs that file, \
-         run `flynn -a {} volume remove TYPE:{DIRECTORY}` for each process type",
-        app.name
+         start without its data. Open the database at a constant path again, unless the app no longer needs that file"
     );
     Err(consent::refusal(app, risk, "", &text))
+}
+
+/// Refuses a release of the current build in which a process type has lost the volume that keeps a database.
+pub(super) async fn check_removal(
+    db: &impl GenericClient,
+    app: &App,
+    current: &Release,
+    release: &Release,
+) -> Result<()> {
+    let risk = Risk::TemporarySqlite;
+    let has_same_volumes = current.volume_names().eq(release.volume_names());
+    if has_same_volumes || has_server(release) || app.is_preview() {
+        return Ok(());
+    }
+    let Some(id) = &current.id else { return Ok(()) };
+    let Some(artifact) = store::artifacts::of_release(db, id.as_str()).await?.pop() else {
+        return Ok(());
+    };
+
+    let findings = BuildFinding::from_build(current, &artifact);
+    let lost = findings.iter().filter(|finding| finding.risk == risk).find_map(|finding| {
+        lost_volume(finding, current, release).map(|name| (name, &finding.evidence))
+    });
+    let Some((name, evidence)) = lost else { return Ok(()) };
+    if store::consents::has(db, &store::apps::id(app)?, risk, "").await? {
+        return Ok(());
+    }
+    let text = format!(
+        "the volume {name} keeps the app's SQLite database ({evidence}), and without it every deployment and restart \
+         would delete the data. Keep the volume, or move the app to PostgreSQL first"
+    );
+    Err(consent::refusal(app, risk, "", &text))
+}
+
+/// A volume that keeps the database in `current`, if its process type has none that does in `release`.
+fn lost_volume(finding: &BuildFinding, current: &Release, release: &Release) -> Option<String> {
+    let keeps = |volume: &VolumeReq| {
+        let is_linked = finding.volume.as_ref() == Some(&volume.path);
+        !volume.delete_on_stop && (is_linked || is_own_volume(finding, volume))
+    };
+    current.processes.iter().find_map(|(name, process)| {
+        let volume = process.volumes.iter().find(|volume| keeps(volume))?;
+        let is_kept = release.processes.get(name)?.volumes.iter().any(keeps);
+        (!is_kept).then(|| format!("{name}:{}", volume.path))
+    })
 }
 
 /// Agrees with `has_server` in `buildpacks/lib/find_sqlite.py`.
@@ -146,14 +189,14 @@ fn persistent_volumes(release: &Release) -> impl Iterator<Item = &VolumeReq> {
     volumes.filter(|volume| !volume.delete_on_stop)
 }
 
-/// The volumes that the app has chosen for the database. If its path is unknown, any volume may hold it.
 fn own_volumes(finding: &BuildFinding, release: &Release) -> Vec<VolumeReq> {
-    let own = persistent_volumes(release).filter(|volume| !volume.name.starts_with(NAME));
-    let matching = own.filter(|volume| {
-        finding.paths.is_empty()
-            || finding.paths.iter().any(|path| Path::new(path).starts_with(&volume.path))
-    });
-    matching.cloned().collect()
+    persistent_volumes(release).filter(|volume| is_own_volume(finding, volume)).cloned().collect()
+}
+
+/// Whether the app has chosen the volume for the database. If its path is unknown, any volume may hold it.
+fn is_own_volume(finding: &BuildFinding, volume: &VolumeReq) -> bool {
+    let has_path = finding.paths.iter().any(|path| Path::new(path).starts_with(&volume.path));
+    !volume.name.starts_with(NAME) && (has_path || finding.paths.is_empty())
 }
 
 /// The apps whose build has warned that they lose their data, and that have got no volume or consent since.
