@@ -38,6 +38,7 @@ pub(crate) mod rename;
 pub(crate) mod resources;
 pub(crate) mod routes;
 pub(crate) mod services;
+mod site_access;
 pub(crate) mod sizes;
 pub(crate) mod status;
 pub(crate) mod switch;

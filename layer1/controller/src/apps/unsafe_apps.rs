@@ -14,7 +14,7 @@ pub(crate) async fn list(controller: Controller) -> Result<Json<Vec<UnsafeApp>>>
     apps.extend(super::volumes::second_job::unsafe_apps(&db).await?);
     apps.extend(super::releases::sqlite::unsafe_apps(&db).await?);
     apps.extend(super::releases::django::unsafe_apps(&db).await?);
-    apps.extend(super::releases::site_access::unsafe_apps(&db).await?);
+    apps.extend(super::site_access::unsafe_apps(&db).await?);
     apps.extend(super::routes::inheritance::unsafe_apps(&db).await?);
     apps.extend(super::resources::servers::isolation::unsafe_apps(&db).await?);
     apps.sort_by(|a, b| a.app.cmp(&b.app));

@@ -97,7 +97,26 @@ async fn a_site_that_asks_for_a_password_needs_restricted_routes_or_consent() {
     deploy(&server, "staff", site()).await;
     assert!(unsafe_names(&server).await.is_empty());
 
+    // Neither an update nor a new route opens it without the consent.
+    let routes = "/apps/staff/routes";
+    let id = server.api().app_routes("staff").await.unwrap().remove(0).id.unwrap();
+    let body = |domain: &str, settings: Value| {
+        json!({"type": "http", "domain": domain, "service": "staff-web", "settings": settings})
+            .to_string()
+    };
+    let opened = body("staff.test", json!({"allow": []}));
+    let public = body("open.test", json!({"public": true}));
+    let updated = server.put(&format!("{routes}/http/{id}"), &opened).await;
+    let added = server.post(routes, &public).await;
+    for refused in [updated, added] {
+        assert!(refused.body.contains("consent add public-site"), "{refused:?}");
+    }
+    server.api().add_consent("staff", Risk::PublicSite, "").await.unwrap();
     set_route(&server, "staff", false).await;
+    server.delete("/apps/staff/consents/public-site").await.ok();
+    // It is open already.
+    server.post(routes, &public).await.ok();
+
     for (name, output) in [
         ("auth", "static.json: ignoring the unsupported setting basic_auth"),
         ("laravel", "Ignoring public/.htaccess, so the files that it protects are public"),

@@ -3,7 +3,8 @@
 use controller_api::{App, Artifact, BuildFinding, Release, Risk};
 use kit_pg::GenericClient;
 
-use super::{django, site_access, sqlite};
+use super::{django, sqlite};
+use crate::apps::site_access;
 use crate::error::Result;
 
 /// Makes the new release safe, or refuses it. Returns notes about what was changed.

@@ -17,7 +17,6 @@ pub(crate) mod redeploy;
 pub(crate) mod rollback;
 pub(crate) mod rules;
 mod run_settings;
-pub(crate) mod site_access;
 pub(crate) mod sqlite;
 pub(crate) mod variable_names;
 

@@ -34,7 +34,7 @@ pub(crate) use self::domains::ClusterDomain;
 use self::inheritance::Cause;
 use self::managed::Order;
 pub(crate) use self::rights::{check_default_domain, check_tcp_limit};
-use crate::apps::protection;
+use crate::apps::{protection, site_access};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -269,6 +269,7 @@ async fn insert(
     let guards = Box::pin(inheritance::inherit(change, app, &mut route, has_original)).await?;
     if is_new {
         Box::pin(inheritance::refuse_bypass(change, app, &route)).await?;
+        Box::pin(site_access::check_route(change.tx(), app, &route)).await?;
     }
     let mut stored = store::routes::insert(change, route, order == Order::ReplacesUpload).await?;
     // The controller copies a domain together with its paths.
@@ -444,6 +445,9 @@ async fn replace(
         // It keeps the restrictions that it has, like a copy.
         guards = Box::pin(inheritance::inherit(change, app, &mut route, !is_port)).await?;
         Box::pin(inheritance::refuse_bypass(change, app, &route)).await?;
+    }
+    if !stored.shadowed {
+        Box::pin(site_access::check_route(change.tx(), app, &route)).await?;
     }
 
     let updated = store::routes::update(change, &id, route, order == Order::ReplacesUpload).await?;

@@ -7,7 +7,7 @@ use kit_http::{ApiError, Json};
 
 use super::inheritance::{self, Cause};
 use super::{is_whole_domain, key, label, limits, rights, secrets};
-use crate::apps::services;
+use crate::apps::{services, site_access};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -87,6 +87,7 @@ pub(super) async fn transfer(
         route.parent_ref = store::routes::parent(&target_id);
         let own = route.settings.clone();
         let guards = inheritance::inherit(change, &target_id, route, true).await?;
+        Box::pin(site_access::check_route(change.tx(), &target_id, route)).await?;
         if route.settings != own {
             store::routes::set_restrictions(change, route).await?;
         }

@@ -17,6 +17,7 @@ use serde_json::Value;
 
 use self::rules::{Access, Origin, Routes, serves};
 use super::{ClusterDomain, is_whole_domain, label, limits};
+use crate::apps::site_access;
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
@@ -141,12 +142,13 @@ pub(super) fn resolve_omitted(body: &[u8], wanted: &mut Route, stored: &Route) -
 /// Stores and announces routes that are new, or whose restrictions have changed.
 pub(super) async fn save(change: &mut Change<'_>, routes: Vec<Route>) -> Result<()> {
     for route in routes {
+        let app = app_of(&route)?;
         if let Some(id) = &route.id {
+            Box::pin(site_access::check_route(change.tx(), &app, &route)).await?;
             store::routes::set_restrictions(change, &route).await?;
             store::routes::announce_route(change, id).await?;
             continue;
         }
-        let app = app_of(&route)?;
         let id = store::routes::insert(change, route, false).await?.id.ok_or(Error::NotFound)?;
         let added = store::routes::find(change.tx(), &id).await?;
         change.announce(Some(&app), EventType::Route, &id, Op::Create, &added)?;

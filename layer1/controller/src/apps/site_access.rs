@@ -2,6 +2,7 @@
 //! ignores them.
 
 use controller_api::{App, BuildFinding, HttpSettings, Risk, Route, RouteKind, UnsafeApp};
+use kit_ids::AppId;
 use kit_pg::GenericClient;
 
 use crate::apps::consent;
@@ -38,14 +39,37 @@ pub(super) async fn check(
     Err(consent::refusal(app, Risk::PublicSite, "", &text))
 }
 
+/// Refuses a route that is about to be stored if it would open such a site. One that is open already stays changeable.
+pub(super) async fn check_route(db: &impl GenericClient, id: &AppId, route: &Route) -> Result<()> {
+    if !is_open(route) {
+        return Ok(());
+    }
+    let Some(found) = store::findings::of_app(db, id, Risk::PublicSite).await? else {
+        return Ok(());
+    };
+    if store::routes::of_app(db, id).await?.iter().any(is_open) {
+        return Ok(());
+    }
+    let text = format!(
+        "the site would be public at {}, because its web server ignores {}. Keep a password or an allow list on the \
+         route, or deploy the site without the setting",
+        address(route),
+        found.evidence
+    );
+    let app = store::apps::find(db, id.as_str()).await?;
+    Err(consent::refusal(&app, Risk::PublicSite, "", &text))
+}
+
+fn is_open(route: &Route) -> bool {
+    route.kind == RouteKind::Http
+        && !route.shadowed
+        && route.redirect_to.is_none()
+        && !route.settings.as_ref().is_some_and(HttpSettings::restricts_access)
+}
+
 /// Whole domains come first, because restricting one also restricts its paths.
 fn first_public<'a>(routes: impl Iterator<Item = &'a Route>) -> Option<&'a Route> {
-    let serving = routes.filter(|route| {
-        route.kind == RouteKind::Http && !route.shadowed && route.redirect_to.is_none()
-    });
-    let public = serving
-        .filter(|route| !route.settings.as_ref().is_some_and(HttpSettings::restricts_access));
-    public.min_by_key(|route| route.path.len())
+    routes.filter(|route| is_open(route)).min_by_key(|route| route.path.len())
 }
 
 fn address(route: &Route) -> String {
