@@ -113,8 +113,14 @@ impl Disk {
 
     /// Unlike [`unmount`](Self::unmount), leaves an image that is complete and no longer changes.
     pub(super) fn flush_and_unmount(&self) -> io::Result<()> {
-        // This flushes the journal, also if a starting job has copied the mount. It fails while a child of the daemon
-        // that has not called exec yet has a closed file still open.
+        self.make_read_only()?;
+        self.unmount();
+        Ok(())
+    }
+
+    /// Flushes the journal, also for mounts in other namespaces.
+    fn make_read_only(&self) -> io::Result<()> {
+        // The remount fails while a child of the daemon that has not called exec yet has a closed file still open.
         let mut attempts = 1..REMOUNT_ATTEMPTS;
         while let Err(error) = self.remount(MountFlags::RDONLY) {
             if error.kind() != io::ErrorKind::ResourceBusy || attempts.next().is_none() {
@@ -122,7 +128,6 @@ impl Disk {
             }
             std::thread::sleep(REMOUNT_PAUSE);
         }
-        self.unmount();
         Ok(())
     }
 
@@ -205,8 +210,7 @@ impl Disk {
         let mut copy = File::options().write(true).open(&self.copy)?;
         // The tools inherit the lock, because one may outlive a killed daemon and still write to the copy.
         copy.try_lock().map_err(io::Error::from)?;
-        // This flushes the journal, also for mounts in other namespaces.
-        self.remount(MountFlags::RDONLY)?;
+        self.make_read_only()?;
         io::copy(&mut image.take(length), &mut copy)?;
         copy.set_len(size.0)?;
         let tool = |name: &str| {

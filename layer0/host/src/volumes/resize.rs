@@ -186,6 +186,26 @@ mod tests {
         volumes.destroy("v").await.unwrap();
     }
 
+    /// A child process has the daemon's open files until it calls exec.
+    #[tokio::test]
+    async fn an_offline_resize_waits_for_a_file_that_is_briefly_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = create(dir.path(), &Store::open(dir.path()).unwrap(), 16 * MB).await;
+        assert!(volumes.grow("v", 48 * MB, false).await.unwrap().needs_restart);
+
+        let root = volumes.path_for("v", (0, 0)).await.unwrap().unwrap();
+        let file = fs::File::create(root.join("open")).unwrap();
+        let holder = std::thread::spawn(move || {
+            std::thread::sleep(std::time::Duration::from_millis(300));
+            drop(file);
+        });
+        volumes.finish_resize("v", async { false }).await.unwrap();
+        holder.join().unwrap();
+
+        write(&volumes, "large", 20 * MB).await.unwrap();
+        volumes.destroy("v").await.unwrap();
+    }
+
     /// Appends distinct blocks, and acknowledges each one after its fsync. It continues
     /// until the receiver is dropped, so that it writes while the volume grows.
     fn keep_writing(path: &Path, acknowledged: &mpsc::SyncSender<usize>) -> io::Result<usize> {
