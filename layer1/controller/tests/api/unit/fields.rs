@@ -81,7 +81,9 @@ fn every_field_of_a_release_is_classified() {
         }),
         |process| restricted_in_process(&process, None).is_some(),
     );
-    let volume = json!({"path": "/a", "size": 1, "delete_on_stop": true, "name": "a", "app": ID, "read_only": true});
+    let volume = json!({
+        "path": "/a", "size": 1, "delete_on_stop": true, "name": "a", "app": ID, "read_only": true, "per_job": true,
+    });
     assert_classified(&volume, &json!({}), |volume| {
         let process = ProcessType { volumes: vec![volume], ..ProcessType::default() };
         restricted_in_process(&process, None).is_some()
