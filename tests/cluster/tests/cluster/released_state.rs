@@ -371,9 +371,14 @@ async fn check_shop(platform: &Platform, app: &str, variables: &[&str]) -> anyho
 /// The route, variable, files and rows of the app `shop` of ee235db6, or of a copy.
 async fn check_protected_shop(platform: &Platform, app: &str) -> anyhow::Result<()> {
     check_shop_data(platform, app).await?;
-    let anonymous = fetch_file(platform, app, "/data/notes/first");
-    let is_refused = |error: &anyhow::Error| format!("{error:#}").contains("error: 401");
-    ensure!(anonymous.as_ref().is_err_and(is_refused), "{app} without a password: {anonymous:?}");
+
+    // The password is requested only after a redirect to HTTPS.
+    let mut curl = platform.node.host.command("curl");
+    curl.args(["-sS", "--location", "--insecure", "--max-time", "30"]);
+    curl.args(["--connect-to", "::127.0.0.1:", "--output", "/dev/null"]);
+    curl.args(["--write-out", "%{num_redirects} %{http_code}"]);
+    let output = curl.arg(format!("http://{app}.{DOMAIN}/data/notes/first")).output()?;
+    ensure!(output.stdout == b"1 401", "{app} without a password: {output:?}");
     Ok(())
 }
 
