@@ -1,0 +1,1 @@
+//! Decodes the text files that users write.
