@@ -11,7 +11,6 @@ use crate::environment::Environment;
 use crate::error::{Error, Result};
 use crate::rc::{Cluster, Rc};
 use crate::target::{Target, TargetArgs};
-use crate::text;
 
 /// Where a command reads and writes.
 pub struct Streams<'a> {
@@ -209,7 +208,5 @@ pub(crate) fn write_all(stream: &mut dyn Write, bytes: impl AsRef<[u8]>) -> Resu
 
 /// The text of a file with this content.
 pub(crate) fn decode_file(file: &str, bytes: &[u8]) -> Result<String> {
-    text::decode(bytes).map_err(|error| {
-        Error::msg(format!("could not read {file}: {error}")).hint("save the file as UTF-8")
-    })
+    kit_text::decode(bytes).map_err(|error| Error::msg(format!("could not read {file}: {error}")))
 }

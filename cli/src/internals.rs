@@ -59,6 +59,5 @@ modules! {
     scale_request: {commands::scale::request::Request}
     similar: {similar::nearest}
     target: {target::{Target, TargetArgs}}
-    text: {text::{DecodeError, decode}}
     time: {time::parse_at}
 }

@@ -44,7 +44,6 @@ mod signals;
 mod similar;
 mod target;
 mod terminal;
-mod text;
 mod time;
 mod variables;
 mod words;

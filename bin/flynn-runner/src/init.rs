@@ -46,7 +46,7 @@ fn read_slug(directory: &Path) -> anyhow::Result<SlugInfo> {
 
 fn read(file: &Path) -> anyhow::Result<Option<String>> {
     match fs::read(file) {
-        Ok(bytes) => Ok(Some(slug::text(&bytes))),
+        Ok(bytes) => Ok(Some(slug::decode_lossy(&bytes))),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
     }

@@ -133,7 +133,7 @@ fn show(template: &Template, context: &mut Context<'_>) -> Result<()> {
     }
     context.table(&table)?;
     for (name, file) in files {
-        let text = String::from_utf8_lossy(&file.data).replace("\r\n", "\n");
+        let text = kit_text::decode_lossy(&file.data).replace("\r\n", "\n");
         context.stdout(format!("\n# {name}\n{}", text.trim_end()))?;
     }
     Ok(())

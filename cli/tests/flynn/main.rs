@@ -35,6 +35,7 @@ mod domain;
 mod drains;
 mod duration_grammar;
 mod durations;
+mod encodings;
 mod encryption;
 mod engines;
 mod exec;

@@ -148,7 +148,7 @@ impl App {
         let file = fs::File::open(self.resolve(path).filter(|path| path.is_file())?).ok()?;
         let mut bytes = Vec::new();
         file.take(MAX_LENGTH).read_to_end(&mut bytes).ok()?;
-        Some(slug::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned()))
+        Some(slug::decode_lossy(&bytes))
     }
 
     fn resolve(&self, path: &Path) -> Option<PathBuf> {

@@ -139,9 +139,7 @@ fn rewrite(layout: &Layout, name: &str) -> io::Result<()> {
     }
     let bytes = fs::read(&path)?;
     let text = slug::decode(&bytes)?;
-    // Comments in another encoding stay as they are.
-    let is_text = !text.contains(char::REPLACEMENT_CHARACTER);
-    if is_text && text.as_bytes() != bytes { fs::write(&path, text) } else { Ok(()) }
+    if text.as_bytes() != bytes { fs::write(&path, text) } else { Ok(()) }
 }
 
 /// The contents of the directory that is being built.

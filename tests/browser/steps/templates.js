@@ -26,7 +26,7 @@ export default async function (tester, page) {
 
   await open(page, "Projects");
   await follow("Deploy a compose file");
-  const buffer = Buffer.from("services:\n  web:\n    image: hello:1\n");
+  const buffer = Buffer.from("\ufeffservices:\r\n  web:\r\n    image: hello:1\r\n", "utf16le");
   await page.getByLabel("Upload compose file").setInputFiles({ name: "compose.yaml", mimeType: "text/plain", buffer });
   await page.locator('[name="compose"]:valid').waitFor();
   await submit(page, "Review plan", { "Project name": `${tester.app}-file` });

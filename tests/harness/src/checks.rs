@@ -42,11 +42,12 @@ const PURE: [&str; 16] = [
 
 /// What pure crates may use beside `std`. Optional dependencies are for those who store or send their types.
 /// jiff is built with its own time zone database and without access to the system's.
-const PURE_MAY_USE: [&str; 19] = [
+const PURE_MAY_USE: [&str; 20] = [
     "compose-file",
     "host-job",
     "serde",
     "kit-ids",
+    "kit-text",
     "kit-units",
     "kit-clock",
     "kit-backoff",

@@ -50,7 +50,6 @@ mod scale_progress;
 mod scale_request;
 mod similar;
 mod target;
-mod text;
 mod time;
 
 /// Parses the arguments of one subcommand.

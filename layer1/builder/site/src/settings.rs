@@ -163,8 +163,8 @@ fn is_on(value: &Value) -> bool {
 }
 
 fn read(app: &Path, name: &'static str) -> Result<Option<String>, SettingsError> {
-    match fs::read_to_string(app.join(name)) {
-        Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').to_owned())),
+    match fs::read(app.join(name)).and_then(|bytes| Ok(kit_text::decode(&bytes)?)) {
+        Ok(text) => Ok(Some(text)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(SettingsError::Read(name, error)),
     }

@@ -29,7 +29,7 @@ pub use procfile::{Procfile, is_process_type};
 pub use release::{Release, ReleaseError};
 pub use shared::{INSTALL_VARIABLE, META_SHARED, RuntimeRequest, SHARED_VARIABLE, SharedRuntime};
 pub use submodules::{SUBMODULES_VARIABLE, Submodule, Submodules};
-pub use text::{EncodingError, decode, text};
+pub use text::{decode, decode_lossy};
 
 /// The names of Docker Compose files, which Flynn does not read.
 pub const COMPOSE_FILES: [&str; 4] =

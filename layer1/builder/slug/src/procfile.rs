@@ -16,7 +16,7 @@ impl Procfile {
     /// Parses a Procfile. Invalid lines are skipped and recorded.
     pub fn parse(text: &str) -> Self {
         let mut procfile = Self::default();
-        for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        for (index, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn commands_may_contain_any_character() {
-        let text = "\u{feff}# comment\n\nweb:  bundle exec rackup -p $PORT # here\r\nclock:./clock a:b\n\
+        let text = "# comment\n\nweb:  bundle exec rackup -p $PORT # here\r\nclock:./clock a:b\n\
             no type\nbad name: x\nempty:\nquoted: \"node server.js --a 'b'\"\ntwo: \"a b\" \"c\"\nweb: last\n";
         let procfile = Procfile::parse(text);
         let found: Vec<_> = procfile.types.iter().map(|(a, b)| (a.as_str(), b.as_str())).collect();
@@ -123,7 +123,7 @@ mod tests {
     fn common_variations_are_accepted() {
         for (text, command) in [
             ("web: node server.js", "node server.js"),
-            ("\u{feff}web: node server.js\r\n", "node server.js"),
+            ("web: node server.js\r\n", "node server.js"),
             ("Web: node server.js", "node server.js"),
             ("WEB :\tnode server.js\t", "node server.js"),
             ("\n\n# how to start\n  web:node server.js", "node server.js"),

@@ -77,8 +77,8 @@ impl BuildContext {
             if !is_named || !kind.is_file() || fs::metadata(&file)?.len() > MAX_SCRIPT {
                 continue;
             }
-            let Ok(text) = fs::read_to_string(&file) else { continue };
-            let text = text.trim_start_matches('\u{feff}');
+            let Ok(bytes) = fs::read(&file) else { continue };
+            let Ok(text) = kit_text::decode(&bytes) else { continue };
             let is_script = text.starts_with("#!") || path.extension().is_some_and(|it| it == "sh");
             if is_script && text.split('\n').next().is_some_and(|line| line.ends_with('\r')) {
                 fs::write(&file, text.replace("\r\n", "\n"))?;

@@ -14,9 +14,9 @@ pub struct ParseError {
     reason: String,
 }
 
-/// The variables in the order of the file.
+/// The variables in the order of the file. Text that is pasted into a form may still have its byte order mark.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, ParseError> {
-    let mut text = text.replace("\r\n", "\n");
+    let mut text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n");
     if !text.contains('\n') {
         text = text.replace('\r', "\n");
     }

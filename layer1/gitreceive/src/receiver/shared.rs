@@ -83,7 +83,8 @@ pub(super) fn request(
     defaults: &str,
 ) -> Option<RuntimeRequest> {
     let env = context.env();
-    let read = |name: &str| Some(slug::text(&source.read_file(&env, name, MAX_FILE).ok()??));
+    let read =
+        |name: &str| Some(slug::decode_lossy(&source.read_file(&env, name, MAX_FILE).ok()??));
     let is_own_source =
         |name: &String| OWN_SOURCE.iter().any(|end| name.to_ascii_uppercase().ends_with(end));
     let is_eligible = context.method == Method::Buildpack

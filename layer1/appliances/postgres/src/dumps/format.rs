@@ -1,13 +1,17 @@
 //! Detects a dump's format from its first bytes, and reads it as SQL.
 
 use std::fs::File;
-use std::io::{self, BufReader, Cursor, Read, Seek as _};
+use std::io::{self, Cursor, Read, Seek as _, SeekFrom};
 use std::path::Path;
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8};
 
 use super::archive;
 
 /// How many bytes decide whether a file is text.
 const HEAD: u64 = 512;
+/// How many bytes of UTF-16 are decoded at once.
+const CHUNK: usize = 8 << 10;
 /// How other files begin, and what to tell the user.
 const REFUSED: [(&[u8], &str); 5] = [
     (b"-- MySQL dump", "not a PostgreSQL dump, but one of MySQL"),
@@ -34,57 +38,50 @@ pub(super) fn open(path: &Path, drops: bool) -> io::Result<Sql> {
     }
     let (mut file, mut head) = (File::open(path)?, Vec::new());
     file.by_ref().take(HEAD).read_to_end(&mut head)?;
-    file.rewind()?;
     if let Some((_, why)) = REFUSED.iter().find(|(start, _)| head.starts_with(start)) {
         return Err(io::Error::other(*why));
     }
-    let mut skip = |count: usize| file.read_exact(&mut [0; 3][..count]);
-    let (reader, is_archive): (Box<dyn Read + Send>, _) = match head.as_slice() {
-        [b'P', b'G', b'D', b'M', b'P', ..] => (Box::new(archive::custom(path, drops)?), true),
-        [0xFF, 0xFE, ..] => {
-            skip(2)?;
-            (Box::new(Utf16::new(file, u16::from_le_bytes)), false)
-        }
-        [0xFE, 0xFF, ..] => {
-            skip(2)?;
-            (Box::new(Utf16::new(file, u16::from_be_bytes)), false)
-        }
-        [0xEF, 0xBB, 0xBF, ..] => {
-            skip(3)?;
-            (Box::new(file), false)
-        }
-        _ if head.contains(&0) => return Err(io::Error::other("not a PostgreSQL dump")),
-        _ => (Box::new(file), false),
+    if head.starts_with(b"PGDMP") {
+        return Ok(Sql { reader: Box::new(archive::custom(path, drops)?), is_archive: true });
+    }
+
+    let (encoding, mark) = Encoding::for_bom(&head).unwrap_or((UTF_8, 0));
+    file.seek(SeekFrom::Start(mark as u64))?;
+    let reader: Box<dyn Read + Send> = if encoding != UTF_8 {
+        let decoder = encoding.new_decoder_without_bom_handling();
+        Box::new(Utf16 { input: file, decoder: Some(decoder), ready: Cursor::default() })
+    } else if head.contains(&0) {
+        return Err(io::Error::other("not a PostgreSQL dump"));
+    } else {
+        // The dump may set another encoding, so the server checks these bytes.
+        Box::new(file)
     };
-    Ok(Sql { reader, is_archive })
+    Ok(Sql { reader, is_archive: false })
 }
 
-/// Converts UTF-16 to UTF-8.
+/// Converts UTF-16 to UTF-8, and fails instead of replacing invalid input.
 struct Utf16 {
-    input: BufReader<File>,
-    unit: fn([u8; 2]) -> u16,
-    /// The first half of a surrogate pair.
-    half: Option<u16>,
-    ready: Cursor<Vec<u8>>,
+    input: File,
+    /// `None` after the end of the input.
+    decoder: Option<Decoder>,
+    ready: Cursor<String>,
 }
 
 impl Utf16 {
-    fn new(input: File, unit: fn([u8; 2]) -> u16) -> Self {
-        Self { input: BufReader::new(input), unit, half: None, ready: Cursor::new(Vec::new()) }
-    }
-
     /// Decodes the next chunk. Empty at the end of the input.
     fn more(&mut self) -> io::Result<String> {
+        let Some(mut decoder) = self.decoder.take() else { return Ok(String::new()) };
         let mut bytes = Vec::new();
-        self.input.by_ref().take(8 << 10).read_to_end(&mut bytes)?;
-        let mut units: Vec<u16> = self.half.take().into_iter().collect();
-        units.extend(
-            bytes.chunks(2).map(|pair| (self.unit)([pair[0], pair.get(1).copied().unwrap_or(0)])),
-        );
-        if bytes.len() > 2 {
-            self.half = units.pop_if(|unit| (0xD800..0xDC00).contains(unit));
+        let is_last = self.input.by_ref().take(CHUNK as u64).read_to_end(&mut bytes)? < CHUNK;
+
+        let capacity = decoder.max_utf8_buffer_length_without_replacement(bytes.len());
+        let mut text = String::with_capacity(capacity.unwrap_or_default());
+        let (result, _) = decoder.decode_to_string_without_replacement(&bytes, &mut text, is_last);
+        if result != DecoderResult::InputEmpty || text.contains('\0') {
+            return Err(io::Error::other("the dump is not valid UTF-16: save it as UTF-8"));
         }
-        String::from_utf16(&units).map_err(|_| io::Error::other("the dump is not valid UTF-16"))
+        self.decoder = (!is_last).then_some(decoder);
+        Ok(text)
     }
 }
 
@@ -94,7 +91,7 @@ impl Read for Utf16 {
         if count > 0 || buffer.is_empty() {
             return Ok(count);
         }
-        self.ready = Cursor::new(self.more()?.into_bytes());
+        self.ready = Cursor::new(self.more()?);
         self.ready.read(buffer)
     }
 }
@@ -127,5 +124,8 @@ mod tests {
         assert_eq!(read(b"-- MySQL dump 10.13\n"), "not a PostgreSQL dump, but one of MySQL");
         assert_eq!(read(b"\x7fELF\0\0"), "not a PostgreSQL dump");
         assert!(read(b"\xff\xfeP\0G\0D\0M\0P\0").contains("PowerShell"));
+        for invalid in [&b"\xff\xfea\0b"[..], b"\xff\xfea\0\0\xd8", b"\xff\xfe\0\0a\0\0\0"] {
+            assert_eq!(read(invalid), "the dump is not valid UTF-16: save it as UTF-8");
+        }
     }
 }

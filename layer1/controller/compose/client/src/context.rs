@@ -81,7 +81,7 @@ impl Recipe {
     }
 
     pub(crate) fn pack(&self, directory: &Directory, to: impl Write) -> io::Result<Packed> {
-        let ignore = Ignore::parse(&String::from_utf8_lossy(&self.ignore))?;
+        let ignore = Ignore::parse(&kit_text::decode_lossy(&self.ignore))?;
         let archive = Builder::new(Meter { to, hash: Sha256::new(), size: 0 });
         let mut packer = Packer {
             directory,

@@ -23,8 +23,7 @@ impl Ignore {
             io::Error::other(format!("invalid .dockerignore: {error}"))
         };
         let (mut globs, mut exceptions) = (GlobSetBuilder::new(), Vec::new());
-        let lines = text.trim_start_matches('\u{feff}').lines();
-        for line in lines.filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
+        for line in text.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty()) {
             if exceptions.len() == MAX_RULES {
                 return Err(invalid(&format_args!("it has more than {MAX_RULES} rules")));
             }

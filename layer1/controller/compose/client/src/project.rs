@@ -77,7 +77,7 @@ pub fn read_selected(
         }
         let failed = |source| Error::Context { service: service.clone(), source };
         let mut recipe = Recipe::new(directory, path, build).map_err(failed)?;
-        let mut images = build.base_images(&decode(&recipe.dockerfile));
+        let mut images = build.base_images(&kit_text::decode_lossy(&recipe.dockerfile));
         images.retain(|_, image| is_built_by_another(&model, service, image));
         if !images.is_empty() {
             recipe.is_dependent = true;
@@ -92,18 +92,6 @@ pub fn read_selected(
         recipes.insert(service.clone(), (recipe, digest));
     }
     Ok(Project { source, name: model.name, directory: directory.clone(), recipes })
-}
-
-/// A Dockerfile's text. Like the builder, it follows a byte order mark.
-fn decode(bytes: &[u8]) -> String {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        String::from_utf16_lossy(&Vec::from_iter(bytes.as_chunks().0.iter().map(|it| unit(*it))))
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8_lossy(rest).into_owned(),
-    }
 }
 
 /// As in Docker, an image that the service itself is tagged with comes from a registry.
@@ -258,12 +246,6 @@ mod tests {
         assert_eq!(Vec::from_iter(source.variables.keys()), [REGISTRY_AUTH, "VERSION"]);
         assert_eq!(Vec::from_iter(source.contexts.keys()), ["web", "worker"]);
         assert_eq!(source.contexts["web"], source.contexts["worker"]);
-    }
-
-    #[test]
-    fn a_dockerfile_may_be_utf16() {
-        assert_eq!(decode(b"\xff\xfeF\0R\0"), "FR");
-        assert_eq!(decode(b"\xfe\xff\0F\0R"), "FR");
     }
 
     #[test]

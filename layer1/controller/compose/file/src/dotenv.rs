@@ -113,11 +113,11 @@ pub(crate) fn parse(
 /// An env file without the statements that set `name`, or `None` if nothing is removed. With `drops_invalid`, invalid
 /// lines are removed too.
 pub fn without_variable(bytes: &[u8], name: &str, drops_invalid: bool) -> Option<String> {
-    let original = String::from_utf8_lossy(bytes);
+    let original = kit_text::decode_lossy(bytes);
     let normalized = text::normalize(&original);
     let offset = |rest: &str| original.len() - rest.len();
     let mut rest = normalized.as_str();
-    let mut kept = original[..offset(rest)].to_owned();
+    let mut kept = String::new();
     let mut starts_line = true;
     while !rest.is_empty() {
         let (statement, mut next) = split_statement(rest, false);

@@ -1,5 +1,7 @@
 //! Reads text files as editors save them.
 
+use kit_text::DecodeError;
+
 use crate::report::Report;
 use crate::{Entry, Location, MAX_FILE_SIZE, ProjectPath, Source};
 
@@ -37,26 +39,17 @@ pub(crate) fn read(
 }
 
 fn decode(bytes: &[u8], path: &ProjectPath, report: &mut Report) -> Option<String> {
-    let line = |offset| 1 + bytes.iter().take(offset).filter(|byte| **byte == b'\n').count();
-    let (line, problem) = match (bytes, std::str::from_utf8(bytes)) {
-        ([0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..], _) => (0, "is encoded as UTF-32"),
-        ([0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..], _) => {
-            (0, "is encoded as UTF-16")
+    match kit_text::decode(bytes) {
+        Ok(text) => Some(normalize(&text)),
+        Err(DecodeError { line, problem }) => {
+            report.error(&Location::new(path.as_str(), line), format!("the line {problem}"));
+            None
         }
-        (_, Err(error)) => (line(error.valid_up_to()), "is not UTF-8 (it may be Windows-1252)"),
-        (_, Ok(text)) => match text.find('\0') {
-            Some(offset) => (line(offset), "contains a NUL byte"),
-            None => return Some(normalize(text)),
-        },
-    };
-    let location = Location::new(path.as_str(), line);
-    report.error(&location, format!("the file {problem}: save it as UTF-8 text"));
-    None
+    }
 }
 
-/// Removes the byte order mark. With only CR as its line ending, a file would be read as a single line, so that is
-/// replaced. Every byte keeps its distance from the end.
+/// With only CR as its line ending, a file would be read as a single line, so that is replaced. Every byte keeps its
+/// offset.
 pub(crate) fn normalize(text: &str) -> String {
-    let text = text.trim_start_matches('\u{feff}');
     if text.contains('\n') { text.into() } else { text.replace('\r', "\n") }
 }

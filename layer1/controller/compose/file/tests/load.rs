@@ -108,11 +108,10 @@ fn messages_contain_no_values_of_variables() {
 
 #[test]
 fn other_encodings_are_refused() {
-    let utf16: Vec<u8> = WEB.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let unmarked: Vec<u8> = WEB.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for (bytes, expected) in [
-        ([&[0xff, 0xfe], &utf16[..]].concat(), "compose.yaml: the file is encoded as UTF-16"),
-        (utf16, "compose.yaml: the file is encoded as UTF-16"),
-        (b"# a\n# caf\xe9\n".to_vec(), "compose.yaml:2: the file is not UTF-8"),
+        (unmarked, "compose.yaml:1: the line contains a NUL character"),
+        (b"# a\n# caf\xe9\n".to_vec(), "compose.yaml:2: the line is not valid UTF-8"),
     ] {
         let source = Snapshot {
             files: [("compose.yaml".into(), bytes.into())].into(),
@@ -261,7 +260,7 @@ fn a_variable_is_removed_however_it_is_written() {
         ("A=1\nKEY='{\n  \"auth\": \"x\"\n}'\nB=2\n", "A=1\nB=2\n"),
         ("KEY=\"a:b@c \\\"\nd:e@f\" # two\r\nB=2\r\n", "B=2\r\n"),
         ("KEY=x\n export\tKEY = 'y\nz'\nB=2\nKEY: x", "B=2\n"),
-        ("\u{feff}KEY=x\nB=2", "\u{feff}B=2"),
+        ("\u{feff}KEY=x\nB=2", "B=2"),
         ("A=1\rKEY='x\ry'\rB=2\r", "A=1\rB=2\r"),
         ("A='1' KEY=x\nKEY='x' B=2\n", "A='1'\n B=2\n"),
         ("A=1\nKEY='x\ny\n", "A=1\n"),
@@ -269,6 +268,8 @@ fn a_variable_is_removed_however_it_is_written() {
     ] {
         assert_eq!(without_variable(text.as_bytes(), "KEY", false).unwrap(), expected);
     }
+    let utf16: Vec<u8> = "\u{feff}KEY=x\r\nB=ü".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(without_variable(&utf16, "KEY", false).unwrap(), "B=ü");
     let unrelated = b"# KEY=\nKEY_2=1\nA='\nKEY=1\n'\nnot valid\n";
     assert_eq!(without_variable(unrelated, "KEY", false), None);
     assert!(without_variable(unrelated, "KEY", true).unwrap().ends_with("KEY=1\n'\n"));

@@ -26,7 +26,7 @@ impl Document {
             return Err(Error::TooLarge);
         }
         let mut document = Self::default();
-        let mut root = parse_toml(text.trim_start_matches('\u{feff}'))?;
+        let mut root = parse_toml(text)?;
         for (name, value) in table(root.remove("variables"), "variables")? {
             let value = scalar(value, &format!("variables.{name}"))?;
             document.variables.insert(name, value);

@@ -97,7 +97,7 @@ pub(crate) async fn get(
     }
     let path = |file: &str| format!("{}/{name}/{file}", CatalogEntry::DIRECTORY);
     let template = catalog.read(&path(TEMPLATE_FILE)).await?;
-    let variables = compose_template::defaults(&String::from_utf8_lossy(&template))
+    let variables = compose_template::defaults(&kit_text::decode_lossy(&template))
         .map_err(|error| Error::invalid(format!("invalid {TEMPLATE_FILE} of {name}: {error}")))?;
     let compose = catalog.read(&path(COMPOSE_FILE)).await?;
     let files = [(TEMPLATE_FILE, template), (COMPOSE_FILE, compose)];

@@ -268,7 +268,7 @@ fn expand(
     plan: &mut ComposePlan,
 ) -> Result<Vec<ComposeDomain>, String> {
     let file = snapshot.files.get(TEMPLATE_FILE).ok_or("the file is missing")?;
-    let text = std::str::from_utf8(&file.bytes).map_err(|_| "the file is not valid UTF-8")?;
+    let text = &kit_text::decode(&file.bytes).map_err(|error| error.to_string())?;
     let mut overrides = std::mem::take(&mut snapshot.variables);
     overrides.remove(controller_api::REGISTRY_AUTH);
     // A stored value for a variable that a new version lacks must not block the update.

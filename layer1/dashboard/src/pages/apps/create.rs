@@ -137,7 +137,7 @@ impl NewApp {
             None => fields.required("name")?,
         };
         check_name(name)?;
-        let env = env_file::parse(fields.raw("env").trim_start_matches('\u{feff}'))
+        let env = env_file::parse(fields.raw("env"))
             .map_err(|error| Error::field("env", format!("The variables are invalid, {error}")))?;
         let engines = DatabaseEngine::ALL.iter().filter(|engine| fields.has(&checkbox(engine)));
         let databases = engines.map(|engine| engine.provider.to_owned()).collect();

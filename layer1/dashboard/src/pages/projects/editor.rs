@@ -156,7 +156,7 @@ impl EditorPage {
 }
 
 fn file_text(file: &controller_api::ComposeFile) -> String {
-    String::from_utf8_lossy(&file.data).into_owned()
+    kit_text::decode_lossy(&file.data)
 }
 
 /// The path of the file in the field `compose` or `env`.

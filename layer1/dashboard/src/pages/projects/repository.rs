@@ -57,7 +57,7 @@ async fn create(Api(api): Api, fields: Fields) -> Result<Done> {
     if let Some(reference) = fields.optional("reference") {
         reference.clone_into(&mut git.reference);
     }
-    let env = env_file::parse(fields.raw("env").trim_start_matches('\u{feff}'))
+    let env = env_file::parse(fields.raw("env"))
         .map_err(|error| Error::field("env", format!("The variables are invalid, {error}")))?;
     let env = EnvChange { set: env.into_iter().collect(), ..EnvChange::default() };
     let compose_files = Vec::from_iter(fields.optional("file").map(str::to_owned));

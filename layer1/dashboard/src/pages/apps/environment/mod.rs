@@ -350,7 +350,7 @@ async fn set(page: AppPage, fields: Fields) -> Result<Done> {
 async fn import(page: AppPage, fields: Fields) -> Result<Done> {
     page.require(Role::Deployer)?;
     draft::check_size(fields.raw("file"))?;
-    let pairs = env_file::parse(fields.raw("file").trim_start_matches('\u{feff}'))
+    let pairs = env_file::parse(fields.raw("file"))
         .map_err(|error| Error::field("file", error.to_string()))?;
     if pairs.is_empty() {
         return Err(Error::field("file", "Enter at least one line of the form NAME=VALUE."));
