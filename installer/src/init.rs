@@ -16,12 +16,6 @@ pub struct InitArgs {
     /// cluster to join.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// No longer supported: use --peer-ips.
-    #[arg(long, hide = true)]
-    init_discovery: bool,
-    /// No longer supported: use --peer-ips.
-    #[arg(long, hide = true, value_name = "URL")]
-    discovery: Option<String>,
     /// IP address at which other hosts reach this host.
     #[arg(long)]
     external_ip: Option<Ipv4Addr>,
@@ -32,9 +26,6 @@ pub struct InitArgs {
 
 /// Writes the configuration file.
 pub fn run(args: &InitArgs) -> anyhow::Result<()> {
-    if args.init_discovery || args.discovery.is_some() {
-        return Err(operator::no_discovery_server());
-    }
     let write = |text: &[u8]| {
         std::fs::create_dir_all(args.file.parent().unwrap_or(Path::new("/")))?;
         kit_atomic_file::replace(&args.file, text, 0o644)
@@ -135,20 +126,6 @@ mod tests {
     struct Whole {
         #[command(flatten)]
         args: InitArgs,
-    }
-
-    #[test]
-    fn discovery_flags_are_rejected_with_a_hint() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("host.json");
-        for flags in [&["--init-discovery"][..], &["--discovery", "https://example.com/clusters/1"]]
-        {
-            let file = ["--file", file.to_str().unwrap()];
-            let args = ["init"].iter().chain(flags).chain(&file);
-            let refused = operator::format_error(&run(&Whole::parse_from(args).args).unwrap_err());
-            assert!(refused.contains("--peer-ips ADDRESS"), "{refused}");
-        }
-        assert!(!file.exists());
     }
 
     #[test]

@@ -138,7 +138,7 @@ async fn cluster_key(
         Err(error) => error,
     };
     // Until an update has completed, the key cannot be rotated and is still the one in AUTH_KEY.
-    if error.is_not_found() || error.is_conflict() {
+    if error.is_conflict() {
         let key = access.variable("controller", "AUTH_KEY")?.split(',').next().unwrap_or_default();
         if Client::new(&access.url, key.trim())?.providers().await.is_ok() {
             let message = "The cluster key was not rotated: run `flynn-host update` first. This is the current key.";
@@ -174,8 +174,6 @@ fn explain(error: ClientError, action: &str) -> anyhow::Error {
         "if the database is down, check it with `flynn-host cli pg status`"
     } else if error.api().and_then(kit_http::ApiError::reason) == Some(REASON_UNVERIFIED_USER) {
         "choose another address, or delete the account with `flynn-host cli user remove EMAIL`"
-    } else if error.is_not_found() {
-        "the controller is of an earlier version: run `flynn-host update`"
     } else {
         "`flynn-host cli COMMAND` runs any flynn command as a cluster admin"
     };

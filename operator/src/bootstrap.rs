@@ -1,12 +1,9 @@
 //! `flynn-host bootstrap`: options and output around the steps of the crate `bootstrap`.
 
-use std::fs::DirBuilder;
 use std::net::Ipv4Addr;
-use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use bootstrap::{NETWORK_VARIABLE, Options, Outcome, StepEvent, StepState};
 use clap::Args;
 use controller_api::duration;
@@ -14,10 +11,7 @@ use host_api::HostClient;
 use netplan::Block;
 
 use crate::restore::{HELD_NOTICE, RestoreArgs, is_held, report_restore};
-use crate::{KEY_IS_RETIRED, Target, choose_job_network, dashboard_notice, hinted, stdout};
-
-/// In the data directory until a new cluster requires the host credential, so that a resumed bootstrap requires it too.
-const CREDENTIAL_PENDING: &str = "credential-pending";
+use crate::{KEY_IS_RETIRED, Target, choose_job_network, dashboard_notice, stdout};
 
 #[derive(Debug, Args)]
 pub struct BootstrapArgs {
@@ -46,9 +40,6 @@ pub struct BootstrapArgs {
     layer0: bool,
     #[command(flatten)]
     store_settings: crate::store::StoreArgs,
-    /// No longer supported: use --peer-ips.
-    #[arg(long, hide = true, value_name = "URL")]
-    discovery: Option<String>,
     /// Run only these steps (comma-separated).
     #[arg(long, value_delimiter = ',')]
     steps: Vec<String>,
@@ -62,20 +53,7 @@ pub struct BootstrapArgs {
     manifest: Option<PathBuf>,
 }
 
-/// The error for the original's discovery flags. Its public discovery server no longer exists, and an explicit host
-/// list keeps a third party from adding hosts to the cluster.
-pub fn no_discovery_server() -> anyhow::Error {
-    hinted(
-        "there is no discovery server",
-        "pass the same host list on every host: --peer-ips ADDRESS,ADDRESS,ADDRESS \
-         (docs/operating/hosts.md)",
-    )
-}
-
 pub(crate) async fn run(args: BootstrapArgs, target: &Target) -> anyhow::Result<()> {
-    if args.discovery.is_some() {
-        return Err(no_discovery_server());
-    }
     let mut options = Options::new(&args.data_dir);
     options.min_hosts = args.min_hosts;
     options.peer_ips = args.peer_ips;
@@ -161,14 +139,6 @@ pub async fn set_network(options: &mut Options, flag: Option<String>) -> anyhow:
 
 /// Runs the remaining steps and prints their progress.
 pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow::Result<Outcome> {
-    // Components of an earlier version may have no credential.
-    let pending = options.data_dir.join(CREDENTIAL_PENDING);
-    if !bootstrap::has_platform(&options)? {
-        let created = DirBuilder::new().recursive(true).mode(0o700).create(&options.data_dir);
-        created
-            .and_then(|()| kit_atomic_file::replace(&pending, b"", 0o600))
-            .with_context(|| format!("cannot create {}", pending.display()))?;
-    }
     let is_layer0 = options.layer0;
     let mut done_before = 0_u32;
     let mut sink = |event: &StepEvent| match (json, event.is_news()) {
@@ -182,10 +152,8 @@ pub async fn bootstrap(options: Options, json: bool, target: &Target) -> anyhow:
     if done_before > 0 {
         stdout(&format!("{done_before} steps were already complete\n"));
     }
-    if pending.exists() && (is_layer0 || outcome.cluster_add.is_some()) {
-        crate::credential::require_from_start(target).await?;
-        kit_atomic_file::unless_missing(std::fs::remove_file(&pending))
-            .with_context(|| format!("cannot remove {}", pending.display()))?;
+    if is_layer0 || outcome.cluster_add.is_some() {
+        crate::credential::require(&crate::credential::own_host(target)?).await?;
     }
     Ok(outcome)
 }

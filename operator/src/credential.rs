@@ -1,4 +1,4 @@
-//! `credential`: shows and changes the credential that hosts require from remote callers.
+//! `credential`: shows and rotates the credential that hosts require from remote callers.
 
 use clap::{Args, Subcommand};
 use host_api::{CredentialChange, CredentialOrder, HostClient};
@@ -15,17 +15,13 @@ pub struct CredentialArgs {
 
 #[derive(Debug, Subcommand)]
 enum CredentialCommand {
-    /// Reject requests from other machines that lack the credential.
-    Require(ForceArgs),
-    /// Accept requests from cluster hosts without the credential, to update from a version that has none.
-    Relax(ForceArgs),
     /// Generate a new key. A leaked key is invalid after two rotations.
     Rotate(ForceArgs),
 }
 
 #[derive(Debug, Args)]
 struct ForceArgs {
-    /// Apply the change even if some hosts or callers are not ready for it.
+    /// Rotate even if some hosts are not responding or have a different credential.
     #[arg(short, long)]
     force: bool,
 }
@@ -35,24 +31,25 @@ pub(crate) async fn run(
     hosts: &Hosts,
     target: &Target,
 ) -> anyhow::Result<()> {
-    let (change, force) = match args.command {
-        None => return show(hosts).await,
-        Some(CredentialCommand::Require(args)) => (CredentialChange::Require, args.force),
-        Some(CredentialCommand::Relax(args)) => (CredentialChange::Relax, args.force),
-        Some(CredentialCommand::Rotate(args)) => (CredentialChange::Rotate, args.force),
+    let Some(CredentialCommand::Rotate(ForceArgs { force })) = args.command else {
+        return show(hosts).await;
     };
-    let status = own_host(target)?.change_credential(CredentialOrder { change, force }).await?;
+    let order = CredentialOrder { change: CredentialChange::Rotate, force };
+    let status = own_host(target)?.change_credential(order).await?;
     stdout(&format!("the hosts have credential {}\n", status.generation));
     Ok(())
 }
 
-/// Requires the credential on a new cluster, which has no components of an older version.
-pub(crate) async fn require_from_start(target: &Target) -> anyhow::Result<()> {
+/// Makes all hosts require the credential, at the end of a bootstrap or an update. A host that is down gets it when it
+/// returns.
+pub(crate) async fn require(host: &HostClient) -> anyhow::Result<()> {
+    if host.credential().await.is_ok_and(|status| status.required) {
+        return Ok(());
+    }
     let order = CredentialOrder { change: CredentialChange::Require, force: true };
-    let required = own_host(target)?.change_credential(order).await;
-    required.map(drop).map_err(|error| {
+    host.change_credential(order).await.map(drop).map_err(|error| {
         let error = anyhow::Error::new(error).context("cannot require the host credential");
-        hinted(error, "run `flynn-host credential require`")
+        hinted(error, "run the same command again")
     })
 }
 

@@ -117,7 +117,7 @@ async fn set_own_mode(local: &HostClient, mode: EncryptionMode) -> anyhow::Resul
 
 /// Fails if the cluster uses WireGuard and one of these hosts has no key in it.
 pub(crate) async fn check_admission(target: &Target, ips: &[Ipv4Addr]) -> anyhow::Result<()> {
-    // Older daemons have no encryption, and the command needs no daemon on this machine.
+    // The command needs no daemon on this machine.
     let Ok(status) = own_host(target)?.encryption().await else { return Ok(()) };
     let known: Vec<_> = status.peers.iter().map(|it| &it.peer).chain(&status.own).collect();
     match ips.iter().find(|ip| known.iter().all(|peer| peer.address != **ip)) {

@@ -257,10 +257,8 @@ impl Cluster {
             clients.push((ip, client(&format!("http://{ip}:{}", addr.port()))?));
         }
         let hosts = clients.into_iter().map(async |(ip, client)| {
-            let status = client.floating_ip().await.map_err(|error| match error.is_not_found() {
-                true => "runs a version without floating IPs".to_owned(),
-                false => format!("is not responding: {error}"),
-            });
+            let status = client.floating_ip().await;
+            let status = status.map_err(|error| format!("is not responding: {error}"));
             (ip, (client, status))
         });
         Ok(Self { hosts: join_all(hosts).await.into_iter().collect(), own })

@@ -63,12 +63,7 @@ pub(crate) async fn run(args: JoinTokenArgs, target: &Target) -> anyhow::Result<
     if crate::growth::runs_only_layer0().await {
         new.setup.discoverd_peers.clear();
     }
-    let token = match host.create_join_token(&new).await {
-        Err(error) if error.is_not_found() => {
-            return Err(hinted("the daemon is of an earlier version", "run `flynn-host update`"));
-        }
-        issued => issued.context("cannot create a join token")?,
-    };
+    let token = host.create_join_token(&new).await.context("cannot create a join token")?;
     stdout(&format!("{}\n", token.reveal()));
     let conflicts = host.network_conflicts(None, &[token.addr.port()]).await;
     let mut conflicts = conflicts.unwrap_or_default();

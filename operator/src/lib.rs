@@ -42,7 +42,7 @@ pub use ::bootstrap::{
 pub use controller_api::duration;
 
 pub use self::access::{DirectAccess, KEY_IS_RETIRED};
-pub use self::bootstrap::{bootstrap, no_discovery_server, set_network as set_job_network};
+pub use self::bootstrap::{bootstrap, set_network as set_job_network};
 pub use self::dashboard::dashboard_notice;
 pub use self::default_backup::{nightly_backup_location, schedule_default_backup};
 pub use self::doctor::{UPDATE_NOTICE, cluster_hosts, diagnose_cluster};
@@ -109,7 +109,7 @@ pub enum Command {
     SetStore(store::SetStoreArgs),
     /// Show, enable or disable the encryption of traffic between hosts with WireGuard.
     Encryption(encryption::EncryptionArgs),
-    /// Show or change the credential that hosts require from other machines.
+    /// Show or rotate the credential that hosts require from other machines.
     Credential(credential::CredentialArgs),
     /// List, export or import the master keys, which encrypt the secrets in the controller's database.
     MasterKeys(master_keys::MasterKeysArgs),

@@ -4,6 +4,7 @@ mod hosts;
 
 use anyhow::Context as _;
 use bootstrap::{Options, StepEvent, UpdateMode};
+use host_api::HostClient;
 
 pub use self::hosts::OtherHosts;
 use crate::stdout;
@@ -25,6 +26,10 @@ pub async fn update(options: &Options, mode: UpdateMode) -> anyhow::Result<Strin
     let updated = bootstrap::update(options, mode, &mut sink).await;
     let updated =
         updated.context("the update stopped; components that were already updated keep running")?;
+    // Hosts that were never bootstrapped may still join a cluster, and then take its credential.
+    if mode != UpdateMode::Check && !updated.has_no_platform {
+        crate::credential::require(&HostClient::new(&options.local_host_url)?).await?;
+    }
     if updated.has_no_platform {
         stdout("no platform runs on these hosts, so there are no components to update\n");
     } else if updated.changed.is_empty() {

@@ -10,10 +10,6 @@ pub(crate) struct ThisMachine;
 impl Installation for ThisMachine {
     const VERSION: &'static str = crate::VERSION;
 
-    fn no_discovery_server() -> anyhow::Error {
-        operator::no_discovery_server()
-    }
-
     fn check_data_dir(data_dir: &Path) -> anyhow::Result<()> {
         installer::data_dir::check(data_dir)
     }

@@ -113,14 +113,8 @@ fn asker(allowed: Option<&AllowedCallers>, ip: IpAddr) -> Option<Asker> {
     let Some(allowed) = allowed.filter(|allowed| !allowed.allows(ip)) else {
         return Some(Asker::Platform);
     };
-    match &allowed.teams {
-        Some(teams) => {
-            let (team, names) = (teams.get(&ip)?.clone(), allowed.names.get(&ip).cloned());
-            Some(Asker::Job { ip, team, names })
-        }
-        // An older daemon runs only jobs of the default team.
-        None => Some(Asker::of_default_team(ip)),
-    }
+    let team = allowed.teams.get(&ip)?.clone();
+    Some(Asker::Job { ip, team, names: allowed.names.get(&ip).cloned() })
 }
 
 /// Asks the host at intervals and whenever there is an unknown caller. While the host does not

@@ -2,17 +2,15 @@
 //! the members that have an older one. No daemon gives it to a caller from another machine, because
 //! a caller's address proves little while the firewall is down.
 
-use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::future::join_all;
-use host_api::{Credential, CredentialChange, CredentialOrder, CredentialStatus, HostClient};
+use host_api::{Credential, CredentialOrder, CredentialStatus, HostClient};
 use kit_http::{ClientError, ErrorCode, KeySource};
-use parking_lot::Mutex;
-use tokio::sync::{Notify, watch};
+use tokio::sync::watch;
 
 use crate::host::Host;
 use crate::members;
@@ -25,41 +23,6 @@ const INTERVAL: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_secs(1);
 /// Time limit of a request to one member.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a caller without the credential counts as one that still needs to be updated.
-const CALLER_MEMORY: Duration = Duration::from_secs(600);
-/// Maximum number of such callers that are remembered.
-const MAX_CALLERS: usize = 256;
-
-/// What the daemon remembers of callers without the credential.
-#[derive(Debug, Default)]
-pub(crate) struct Callers {
-    without: Mutex<BTreeMap<IpAddr, Instant>>,
-    /// Notified when a member lacks the credential.
-    member_lacks_it: Notify,
-}
-
-impl Callers {
-    /// Notes a caller without the credential.
-    pub(crate) fn note(&self, ip: IpAddr) {
-        let (mut without, now) = (self.without.lock(), Instant::now());
-        without.retain(|_, seen| now.duration_since(*seen) < CALLER_MEMORY);
-        if without.contains_key(&ip) || without.len() < MAX_CALLERS {
-            without.insert(ip, now);
-        }
-    }
-
-    /// Has the credential sent to a member that was refused without it.
-    pub(crate) fn refused_member(&self) {
-        self.member_lacks_it.notify_one();
-    }
-
-    fn recent(&self) -> Vec<IpAddr> {
-        let now = Instant::now();
-        let without = self.without.lock();
-        let recent = without.iter().filter(|(_, seen)| now.duration_since(**seen) < CALLER_MEMORY);
-        recent.map(|(ip, _)| *ip).collect()
-    }
-}
 
 /// The key that the daemon itself sends to other hosts.
 #[derive(Debug)]
@@ -121,7 +84,7 @@ pub(crate) async fn distribute(host: Arc<Host>) {
         }
         tokio::time::sleep(PAUSE).await;
         tokio::select! {
-            () = host.callers.member_lacks_it.notified() => {}
+            () = host.member_lacks_credential.notified() => {}
             () = tokio::time::sleep(INTERVAL) => {}
             Ok(()) = settings.changed() => {}
         }
@@ -139,19 +102,8 @@ pub(crate) async fn change(
         match has {
             Ok(status) if status == before.status() => {}
             Ok(_) => problems.push(format!("host {ip} has a different credential")),
-            Err(error) if error.is_not_found() => {
-                problems.push(format!("host {ip} runs a version that has no credential"));
-            }
             Err(error) => problems.push(format!("host {ip} is not responding: {error}")),
         }
-    }
-    if order.change == CredentialChange::Require {
-        let callers = host.callers.recent().into_iter();
-        problems.extend(
-            callers.map(|ip| {
-                format!("{ip} called within the last ten minutes without the credential")
-            }),
-        );
     }
     if !problems.is_empty() && !order.force {
         return Err(ChangeError::NotReady(problems));

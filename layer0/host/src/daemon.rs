@@ -203,7 +203,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
     let volumes = Volumes::open(data.join("volumes"), store.clone());
     let volumes = volumes.map_err(|error: VolumeError| StartError::Volumes(Box::new(error)))?;
     let logs = Arc::new(open_logs(&config).map_err(folder("logs"))?);
-    let sinks = Sinks::open(config.id.clone(), store.clone(), logs.clone(), &tasks)?;
+    let sinks = Sinks::new(config.id.clone(), logs.clone(), &tasks);
     let (id, clock) = (config.id.clone(), deps.clock.clone());
     let drains = Drains::open(id, store.clone(), logs.clone(), clock, &tasks)?;
     let jobs = Jobs::open(store.clone(), config.id.clone(), config.capacity(), deps.clock.clone())?;
@@ -227,7 +227,7 @@ fn open(config: Config, deps: Deps, tasks: Tasks, url: String) -> Result<Host, S
         network: deps.network,
         launcher: deps.launcher,
         attaches: Attaches::default(),
-        callers: crate::credential::Callers::default(),
+        member_lacks_credential: tokio::sync::Notify::new(),
         remote_owners: crate::remote_owners::RemoteOwners::default(),
         join_port: crate::join::JoinPort::default(),
         floating_ip: crate::floating_ip::State::new(&tasks),
@@ -265,7 +265,7 @@ async fn listen(addrs: &[SocketAddr]) -> Result<Vec<TcpListener>, StartError> {
 async fn restore_network(host: &Host) {
     let Some(network) = host.settings.now().network else { return };
     let Ok(subnet) = network.subnet.parse() else { return };
-    migrate_name_servers(host, subnet).await;
+    crate::upgrade::remove_own_name_servers(host, subnet).await;
     if let Some(Ok(overlay)) = network.overlay.as_ref().map(crate::http::overlay)
         && let Err(error) = host.network.set_overlay(overlay).await
     {
@@ -273,24 +273,6 @@ async fn restore_network(host: &Host) {
     }
     if let Err(error) = host.network.configure(subnet, network.mtu.max(1280)).await {
         tracing::error!(%error, "cannot restore the host's network");
-    }
-}
-
-/// State of format 1 holds the host's own name servers as if they had been configured. They are
-/// removed, so that a change of resolv.conf takes effect.
-async fn migrate_name_servers(host: &Host, subnet: host_network::Subnet) {
-    let own = crate::name_servers::own(subnet);
-    let kept = host.settings.now().network.is_some_and(|network| network.resolvers == own);
-    if !kept || own.is_empty() {
-        return;
-    }
-    let change = host.settings.change(|settings| {
-        if let Some(network) = &mut settings.network {
-            network.resolvers.clear();
-        }
-    });
-    if let Err(error) = change.await {
-        tracing::warn!(%error, "cannot remove stored name servers: jobs keep them when resolv.conf changes");
     }
 }
 

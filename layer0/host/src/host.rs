@@ -17,7 +17,6 @@ use tokio::sync::{Semaphore, watch};
 
 use crate::attaches::Attaches;
 use crate::config::Config;
-use crate::credential::Callers;
 use crate::jobs::Jobs;
 use crate::logs::{Logs, Origin};
 use crate::network_driver::NetworkDriver;
@@ -53,7 +52,8 @@ pub(crate) struct Host {
     pub(crate) network: Arc<dyn NetworkDriver>,
     pub(crate) launcher: Arc<dyn Launcher>,
     pub(crate) attaches: Attaches,
-    pub(crate) callers: Callers,
+    /// Notified when a member was refused, so that it gets the credential.
+    pub(crate) member_lacks_credential: tokio::sync::Notify,
     pub(crate) remote_owners: crate::remote_owners::RemoteOwners,
     pub(crate) floating_ip: crate::floating_ip::State,
     pub(crate) join_port: crate::join::JoinPort,

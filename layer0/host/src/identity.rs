@@ -8,8 +8,7 @@ use std::path::{Path, PathBuf};
 
 use kit_ids::HostId;
 
-use crate::jobs::Record;
-use crate::store::{JOBS, Store, StoreError};
+use crate::store::StoreError;
 
 const ID_FILE: &str = "host-id";
 const MACHINE_FILE: &str = "machine";
@@ -71,18 +70,13 @@ impl Machine {
     }
 }
 
-/// The ID of the last daemon with this data directory. Older daemons stored it only in the records of their jobs.
+/// The ID of the last daemon with this data directory.
 pub fn stored_id(data_dir: &Path) -> Result<Option<HostId>, IdentityError> {
     let path = data_dir.join(ID_FILE);
     if let Some(line) = read_line(&path)? {
         return line.parse().map(Some).map_err(|_| IdentityError::Invalid { path });
     }
-    if !data_dir.join("host.redb").exists() {
-        return Ok(None);
-    }
-    let jobs = Store::open(data_dir)?.all::<Record>(JOBS)?;
-    let newest = jobs.into_iter().map(|(_, job)| job.active).max_by_key(|job| job.created_at.0);
-    Ok(newest.and_then(|job| job.host_id.parse().ok()))
+    Ok(crate::upgrade::id_from_jobs(data_dir)?)
 }
 
 fn read_line(path: &Path) -> Result<Option<String>, IdentityError> {
@@ -115,21 +109,5 @@ mod tests {
         fs::remove_file(path).unwrap();
         machine(2, "a/2").check(dir.path()).unwrap();
         assert_eq!(stored_id(dir.path()).unwrap().unwrap().as_str(), "web1");
-    }
-
-    #[tokio::test]
-    async fn a_host_of_an_older_version_keeps_the_id_of_its_newest_job() {
-        let dir = tempfile::tempdir().unwrap();
-        assert_eq!(stored_id(dir.path()).unwrap(), None);
-        let store = Store::open(dir.path()).unwrap();
-        for (host, year) in [("a", 2025), ("b", 2026), ("c", 2024)] {
-            let (id, created_at) = (format!("{host}-1"), format!("{year}-01-01T00:00:00Z"));
-            let active =
-                serde_json::json!({"job": {"id": id}, "host_id": host, "created_at": created_at});
-            store.put(JOBS, &id, &serde_json::json!({"active": active})).await.unwrap();
-        }
-        store.close();
-        assert_eq!(stored_id(dir.path()).unwrap().unwrap().as_str(), "b");
-        Store::open(dir.path()).expect("the daemon can open the store afterwards");
     }
 }

@@ -87,8 +87,7 @@ impl Record {
         self
     }
 
-    /// A job that awaits its restart is stored as not cleaned up. After a rollback, a daemon of 0.5.0 thus writes the
-    /// record again, without the restart, which would otherwise happen after the next update.
+    /// A job that awaits its restart is stored as not cleaned up. So the next daemon adopts it.
     fn to_write(&self) -> Result<store::Change, StoreError> {
         let cleaned = self.cleaned && !self.active.awaits_restart();
         store::Change::put(JOBS, self.active.job.id.as_str(), &Self { cleaned, ..self.clone() })

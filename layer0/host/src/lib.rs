@@ -14,6 +14,7 @@ mod databases;
 mod disk_reserve;
 mod encryption;
 mod floating_ip;
+mod from_0_6;
 mod host;
 mod http;
 mod identity;
@@ -40,6 +41,7 @@ mod sinks;
 mod store;
 mod supervisor;
 mod uid_ranges;
+mod upgrade;
 mod usage;
 mod volumes;
 

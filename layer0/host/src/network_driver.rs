@@ -26,14 +26,6 @@ pub trait NetworkDriver: Send + Sync + fmt::Debug {
     async fn attach_job(&self, request: JobRequest) -> Result<JobNetwork, NetworkError>;
     /// Removes both; a job that has none is fine.
     async fn detach_job(&self, job: &JobId) -> Result<(), NetworkError>;
-    /// Applies the rules of database servers to a job that is already attached.
-    async fn restrict_database(&self, _job: &JobId) -> Result<(), NetworkError> {
-        Ok(())
-    }
-    /// Restores the team and the app group of a job that is already attached.
-    async fn restore_owner(&self, _: &JobId, _: JobOwner) -> Result<(), NetworkError> {
-        Ok(())
-    }
     /// Restores the confinement of a job that is already attached.
     async fn restore_confinement(&self, _: &JobId, _: &Confinement) -> Result<(), NetworkError> {
         Ok(())
@@ -129,12 +121,6 @@ impl NetworkDriver for Network {
     }
     async fn detach_job(&self, job: &JobId) -> Result<(), NetworkError> {
         Self::detach_job(self, job).await
-    }
-    async fn restrict_database(&self, job: &JobId) -> Result<(), NetworkError> {
-        Self::restrict_database(self, job).await
-    }
-    async fn restore_owner(&self, job: &JobId, owner: JobOwner) -> Result<(), NetworkError> {
-        Self::restore_owner(self, job, owner).await
     }
     async fn restore_confinement(&self, job: &JobId, to: &Confinement) -> Result<(), NetworkError> {
         Self::restore_confinement(self, job, to).await

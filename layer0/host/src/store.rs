@@ -27,13 +27,10 @@ pub(crate) const JOBS: Table = TableDefinition::new("jobs");
 /// Jobs that left the list.
 pub(crate) const OLD_JOBS: Table = TableDefinition::new("old-jobs");
 pub(crate) const VOLUMES: Table = TableDefinition::new("volumes");
-/// Moves of volumes. Older daemons ignore the table.
 pub(crate) const MOVES: Table = TableDefinition::new("volume-moves");
 /// Ranges of user ids by app or job.
 pub(crate) const RANGES: Table = TableDefinition::new("uid-ranges");
-/// Sinks put over HTTP.
-pub(crate) const SINKS: Table = TableDefinition::new("sinks");
-/// The set of drains, and their cursors by ID. Older daemons ignore both tables.
+/// The set of drains, and their cursors by ID.
 pub(crate) const DRAINS: Table = TableDefinition::new("drains");
 pub(crate) const DRAIN_CURSORS: Table = TableDefinition::new("drain-cursors");
 /// The host's settings: network, discoverd, tags.
@@ -111,9 +108,7 @@ impl Store {
         let store = Self { inner: Arc::new(inner) };
         store.with(|open| {
             let writing = open.begin_write().map_err(database)?;
-            for table in
-                [JOBS, OLD_JOBS, VOLUMES, MOVES, RANGES, SINKS, DRAINS, DRAIN_CURSORS, SETTINGS]
-            {
+            for table in [JOBS, OLD_JOBS, VOLUMES, MOVES, RANGES, DRAINS, DRAIN_CURSORS, SETTINGS] {
                 drop(writing.open_table(table).map_err(database)?);
             }
             writing.commit().map_err(database)

@@ -111,10 +111,6 @@ impl VolumeError {
             let variant = if is_temporary { Self::SourceUnavailable } else { Self::SourceRefused };
             return variant(error.message);
         }
-        if error.is_not_found() {
-            let reason = "its version of flynn-host cannot move volumes: run `flynn-host update`";
-            return Self::SourceRefused(reason.to_owned());
-        }
         Self::SourceUnavailable(kit_diagnostics::with_causes(&error))
     }
 }

@@ -437,7 +437,7 @@ async fn a_build_token_reads_its_own_uploads_within_a_quota_until_the_build_ends
 async fn only_listed_hosts_read_layers_without_a_key() {
     for (address, want) in [("127.0.0.1", 404), ("192.0.2.13", 401)] {
         let tasks = Tasks::root("host");
-        let callers = format!(r#"{{"hosts":["{address}"],"jobs":["127.0.0.1"]}}"#);
+        let callers = format!(r#"{{"hosts":["{address}"],"jobs":["127.0.0.1"],"teams":{{}}}}"#);
         let router = axum::Router::new().route("/host/callers", axum::routing::get(callers));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = kit_http::serve(&tasks, listener, router).unwrap();

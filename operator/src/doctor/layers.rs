@@ -25,7 +25,6 @@ async fn check_host(url: &str, host: &str, data_dir: &str) -> Vec<Finding> {
             .on(host)
             .why("damaged files may go unnoticed")
             .next("flynn-host doctor --layers")
-            .or_if("if the host runs an earlier version", "flynn-host update")
     };
     let listing = async {
         let client = HostClient::new(url)?;

@@ -41,20 +41,19 @@ pub(crate) struct HostResponse {
     /// Whether `bootstrap --layer0` started its discoverd.
     pub(crate) has_layer0_mark: bool,
     pub(crate) tags: BTreeMap<String, String>,
-    /// None for older daemons.
     pub(crate) resources: Option<host_api::HostResources>,
     /// Its subnet for jobs, if it has one.
     pub(crate) subnet: Option<String>,
     pub(crate) jobs: Vec<JobReport>,
-    /// Whether callers from other machines need the host credential; None for older daemons.
+    /// Whether callers from other machines need the host credential; None if the request failed.
     pub(crate) requires_credential: Option<bool>,
-    /// None for older daemons, which do not report it.
+    /// None if the request failed.
     pub(crate) machine: Option<Machine>,
     /// Conflicts of its job network with other firewalls and routes.
     pub(crate) conflicts: Vec<host_api::NetworkConflict>,
-    /// None for older daemons.
+    /// None if the request failed.
     pub(crate) floating_ip: Option<host_api::FloatingIpStatus>,
-    /// None for older daemons.
+    /// None if the request failed.
     pub(crate) encryption: Option<host_api::EncryptionStatus>,
     /// What passes through WireGuard to each peer.
     pub(crate) probes: Vec<host_api::PeerProbe>,
@@ -95,7 +94,6 @@ pub(crate) struct Machine {
     pub(crate) clock: (i64, u64),
     /// The cluster members known to the host.
     pub(crate) members: BTreeSet<Ipv4Addr>,
-    pub(crate) isolates_teams: bool,
 }
 
 /// One job on a host.
@@ -155,7 +153,7 @@ pub(crate) struct ServerResponse {
     /// The leader, if it knows one.
     pub(crate) leader: Option<Ipv4Addr>,
     pub(crate) voters: BTreeSet<Ipv4Addr>,
-    /// Servers that only receive the log; None for older servers, which do not report them.
+    /// Servers that only receive the log; None if the request failed.
     pub(crate) learners: Option<BTreeSet<Ipv4Addr>>,
     /// With etcd, `voters` are only some of the servers, and none of them votes.
     pub(crate) store: Option<discoverd_api::ExternalStore>,

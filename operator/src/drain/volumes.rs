@@ -38,12 +38,6 @@ pub(super) async fn move_all(host: &str, target: &Target) -> anyhow::Result<()> 
         }
         let started = match start(&client, app, id).await {
             Ok(started) => started,
-            Err(error) if error.is_not_found() => {
-                return Err(hinted(
-                    "the controller cannot move volumes",
-                    "run `flynn-host update`",
-                ));
-            }
             Err(error) => {
                 let message =
                     error.api().map_or_else(|| error.to_string(), |it| it.message.clone());

@@ -211,13 +211,7 @@ pub(super) async fn query(client: HostClient) -> anyhow::Result<Host> {
     let (host, health, status) =
         tokio::join!(client.status(), client.health(), client.encryption());
     let host = host?;
-    let status = match status {
-        Err(error) if error.is_not_found() => EncryptionStatus {
-            unsupported: Some("its daemon is too old: run `flynn-host update`".to_owned()),
-            ..EncryptionStatus::default()
-        },
-        status => status?,
-    };
+    let status = status?;
     let addr = host.url.trim_start_matches("http://").trim_end_matches('/').parse();
     let addr: SocketAddrV4 = addr.with_context(|| format!("invalid host URL {:?}", host.url))?;
     Ok(Host {

@@ -210,8 +210,7 @@ impl Client {
     /// Like [`meta`](Self::meta), but from the leader: the contacted server may lack acknowledged writes. Use it before
     /// a change that is not repeated later. Fails without a leader.
     ///
-    /// The read is not linearizable: a leader that was just elected may still be applying its log, and servers before
-    /// 0.5.0 return their own copy.
+    /// The read is not linearizable: a leader that was just elected may still be applying its log.
     pub async fn meta_from_leader(
         &self,
         service: &str,

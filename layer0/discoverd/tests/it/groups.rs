@@ -33,7 +33,7 @@ struct World {
 
 impl World {
     async fn start() -> Self {
-        let known = AllowedCallers { teams: Some([].into()), ..AllowedCallers::default() };
+        let known = AllowedCallers::default();
         let known = Arc::new(Mutex::new(known));
         let callers = async |State(known): State<Arc<Mutex<AllowedCallers>>>| {
             kit_http::Json(known.lock().unwrap().clone())
@@ -64,7 +64,7 @@ impl World {
     /// Adds a job to those that the host knows.
     fn job(&self, last: u8, team: &str, names: &Value) -> IpAddr {
         let (ip, mut known) = ([127, 0, 0, last].into(), self.known.lock().unwrap());
-        known.teams.as_mut().unwrap().insert(ip, team.to_owned());
+        known.teams.insert(ip, team.to_owned());
         let names: Option<JobNames> = serde_json::from_value(names.clone()).unwrap();
         known.names.extend(names.map(|names| (ip, names)));
         ip

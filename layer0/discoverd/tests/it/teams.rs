@@ -59,7 +59,7 @@ async fn resolve(dns: SocketAddr, from: IpAddr, name: &str) -> usize {
 #[tokio::test]
 async fn jobs_resolve_the_services_of_their_team_and_of_the_platform() {
     let (shop, default, system, late) = (address(2), address(3), address(4), address(5));
-    let teams = Some([(shop, "shop".to_owned()), (default, "default".to_owned())].into());
+    let teams = [(shop, "shop".to_owned()), (default, "default".to_owned())].into();
     let known = AllowedCallers { jobs: [system].into(), teams, ..AllowedCallers::default() };
     let known = Arc::new(Mutex::new(known));
     let callers = async |State(known): State<Arc<Mutex<AllowedCallers>>>| {
@@ -114,7 +114,7 @@ async fn jobs_resolve_the_services_of_their_team_and_of_the_platform() {
     // An address that the host does not know is of the default team, until a job gets it.
     assert_eq!(resolve(dns, late, "shop-web").await, 0);
     assert_eq!(resolve(dns, late, "blog-web").await, 1);
-    known.lock().unwrap().teams.as_mut().unwrap().insert(late, "shop".to_owned());
+    known.lock().unwrap().teams.insert(late, "shop".to_owned());
     assert_eq!(resolve(dns, late, "shop-web").await, 1);
     server.stop().await;
     tasks.stop();

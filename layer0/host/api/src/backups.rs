@@ -10,7 +10,6 @@ use kit_http::{ClientError, Request, encode_component};
 use serde::{Deserialize, Serialize};
 
 use crate::HostClient;
-use crate::exec::unless_too_old;
 
 /// The backup directory of a daemon that has the default data directory.
 pub const BACKUP_DIR: &str = "/var/backups/flynn";
@@ -40,13 +39,13 @@ pub struct BackupFile {
 
 impl HostClient {
     pub async fn backup_directory(&self) -> Result<BackupDirectory, ClientError> {
-        self.http().get_json("/storage/backups").await.map_err(too_old)
+        self.http().get_json("/storage/backups").await
     }
 
     /// All files below `directory`, at any depth. A missing directory has none.
     pub async fn backup_files(&self, directory: &str) -> Result<Vec<BackupFile>, ClientError> {
         let path = format!("/storage/backups/files?directory={}", encode_component(directory));
-        self.http().call(Request::get(&path).timeout(TIMEOUT)).await.map_err(too_old)
+        self.http().call(Request::get(&path).timeout(TIMEOUT)).await
     }
 
     /// Reads a file, or the part at an offset and with a length. The part is shorter if the file ends before it does.
@@ -58,7 +57,7 @@ impl HostClient {
     ) -> Result<Bytes, ClientError> {
         let part = part.map(|(offset, length)| format!("&offset={offset}&length={length}"));
         let request = Request::get(&(file_path(name) + &part.unwrap_or_default()));
-        self.http().send(request.timeout(TIMEOUT)).await.map_err(too_old)?.bytes().await
+        self.http().send(request.timeout(TIMEOUT)).await?.bytes().await
     }
 
     /// Creates or replaces a file atomically. It is on disk when this returns. The error is `precondition_failed` if the
@@ -66,20 +65,16 @@ impl HostClient {
     pub async fn write_backup_file(&self, name: &str, content: Bytes) -> Result<(), ClientError> {
         let request = Request::new(http::Method::PUT, &file_path(name)).timeout(TIMEOUT);
         let request = request.header(http::header::CONTENT_LENGTH, &content.len().to_string())?;
-        self.http().send(request.body(content)).await.map(drop).map_err(too_old)
+        self.http().send(request.body(content)).await.map(drop)
     }
 
     /// Deletes a file durably. A missing file is no error.
     pub async fn delete_backup_file(&self, name: &str) -> Result<(), ClientError> {
         let request = Request::new(http::Method::DELETE, &file_path(name)).timeout(TIMEOUT);
-        self.http().send(request).await.map(drop).map_err(too_old)
+        self.http().send(request).await.map(drop)
     }
 }
 
 fn file_path(name: &str) -> String {
     format!("/storage/backups/file?name={}", encode_component(name))
-}
-
-fn too_old(error: ClientError) -> ClientError {
-    unless_too_old(error, "store backups")
 }

@@ -14,9 +14,8 @@ pub struct AllowedCallers {
     pub hosts: BTreeSet<Ipv4Addr>,
     /// The addresses of this host's system jobs.
     pub jobs: BTreeSet<IpAddr>,
-    /// The teams of this host's other jobs, by address. They may only use DNS. `None` from older daemons.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub teams: Option<BTreeMap<IpAddr, String>>,
+    /// The teams of this host's other jobs, by address. They may only use DNS.
+    pub teams: BTreeMap<IpAddr, String>,
     /// The groups, short names and host aliases of those jobs that have any.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub names: BTreeMap<IpAddr, crate::JobNames>,

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use kit_http::{ApiError, Client, ClientError, EventStream, Ignored, Request, Response, SseError};
-use kit_ids::{AppId, JobId};
+use kit_http::{Client, ClientError, EventStream, Ignored, Request, Response, SseError};
+use kit_ids::JobId;
 
 use crate::{
     ActiveJob, AttachReq, Attachment, Credential, CredentialOrder, CredentialStatus,
     DiscoverdConfig, Draining, Event, HostHealth, HostPort, HostStatus, Job, JobOwner,
-    MemberChange, NetworkConfig, OwnHost, PackageStatus, ProviderSpec, ResourceCheck, Sink,
-    SinkInfo, UPGRADE_PROTOCOL, VolumeInfo,
+    MemberChange, NetworkConfig, OwnHost, PackageStatus, ResourceCheck, UPGRADE_PROTOCOL,
+    VolumeInfo,
 };
 
 /// The default port of a host's API.
@@ -60,7 +60,7 @@ impl HostClient {
         self.http.get_json("/host/jobs").await
     }
 
-    /// The changes of the list since the response with the cursor `since`. Older daemons respond with status 404.
+    /// The changes of the list since the response with the cursor `since`.
     pub async fn changed_jobs(&self, since: &str) -> Result<crate::ChangedJobs, ClientError> {
         let since = kit_http::encode_component(since);
         self.http.get_json(&format!("/host/changed-jobs?since={since}")).await
@@ -78,31 +78,8 @@ impl HostClient {
 
     /// Adds a job. A `conflict` whose detail reads as [`Refusal`](crate::Refusal) says that the host has
     /// no room for it.
-    ///
-    /// A job with a [team](Job::team), a [time limit](Job::time_limit) or a newer feature is sent to a path that older
-    /// daemons do not have, because they would ignore it. Their response is reported as a `conflict`.
     pub async fn add_job(&self, job: &Job) -> Result<(), ClientError> {
-        let (collection, feature) = match (job.required_feature(), job.time_limit(), job.team()) {
-            _ if job.server_service().is_some() => {
-                ("database-jobs", Some("run the database servers of teams".to_owned()))
-            }
-            (Some(feature), _, _) => ("v2/jobs", Some(feature.to_owned())),
-            (None, Some(_), _) => ("timed-jobs", Some("enforce time limits".to_owned())),
-            (None, None, Some(team)) => {
-                ("team-jobs", Some(format!("isolate jobs of team {team:?}")))
-            }
-            (None, None, None) => ("jobs", None),
-        };
-        let path = format!("/host/{collection}/{}", job.id);
-        match (self.http.put_json::<_, Ignored>(&path, job).await, feature) {
-            (Err(ClientError::NotFound { .. }), Some(feature)) => Err(ClientError::Api {
-                status: http::StatusCode::CONFLICT,
-                error: Box::new(ApiError::conflict(format!(
-                    "this version of flynn-host cannot {feature}: run `flynn-host update`"
-                ))),
-            }),
-            (added, _) => added.map(drop),
-        }
+        self.http.put_json::<_, Ignored>(&format!("/host/jobs/{}", job.id), job).await.map(drop)
     }
 
     /// Stops a job: asks its program to end, after 30 s kills it. For a job with a restart policy, it cancels a pending
@@ -144,7 +121,7 @@ impl HostClient {
         self.http.get_json("/host/health").await
     }
 
-    /// The resource usage of the machine and its jobs. Older daemons respond with status 404.
+    /// The resource usage of the machine and its jobs.
     pub async fn usage(&self) -> Result<crate::HostUsage, ClientError> {
         self.http.get_json("/host/usage").await
     }
@@ -215,7 +192,6 @@ impl HostClient {
         self.http.delete(&format!("/storage/volumes/{id}")).await
     }
 
-    /// Hosts of 0.5.0 respond with "not found".
     pub async fn storage_space(&self) -> Result<crate::StorageSpace, ClientError> {
         self.http.get_json("/storage/space").await
     }
@@ -228,38 +204,20 @@ impl HostClient {
     ) -> Result<crate::VolumeResized, ClientError> {
         let request = Request::new(http::Method::PUT, &format!("/storage/volumes/{id}/size"));
         let request = request.json(&crate::VolumeResize { size })?.timeout(RESIZE_TIMEOUT);
-        let resized = self.http.call(request).await;
-        resized.map_err(|error| crate::exec::unless_too_old(error, "resize volumes"))
+        self.http.call(request).await
     }
 
-    /// Adds a provider of volumes.
-    pub async fn create_provider(&self, spec: &ProviderSpec) -> Result<ProviderSpec, ClientError> {
-        self.http.post_json("/storage/providers", spec).await
-    }
-
-    pub async fn sinks(&self) -> Result<Vec<Sink>, ClientError> {
-        self.http.get_json("/sinks").await
-    }
-
-    pub async fn add_sink(&self, sink: &SinkInfo) -> Result<(), ClientError> {
-        self.http.put_json::<_, Ignored>(&format!("/sinks/{}", sink.id), sink).await.map(drop)
-    }
-
-    pub async fn remove_sink(&self, id: &str) -> Result<(), ClientError> {
-        self.http.delete(&format!("/sinks/{id}")).await
-    }
-
-    /// The status of the drains that had lines on this host. Older daemons respond with 404.
+    /// The status of the drains that had lines on this host.
     pub async fn drains(&self) -> Result<Vec<crate::DrainStatus>, ClientError> {
         self.http.get_json("/host/drains").await
     }
 
-    /// Replaces all drains of the host. Older daemons respond with 404.
+    /// Replaces all drains of the host.
     pub async fn set_drains(&self, set: &crate::DrainSet) -> Result<(), ClientError> {
         self.http.put_json::<_, Ignored>("/host/drains", set).await.map(drop)
     }
 
-    /// Writes lines of the platform to the logs of apps. Older daemons respond with 404.
+    /// Writes lines of the platform to the logs of apps.
     pub async fn append_logs(&self, lines: &[crate::PlatformLine]) -> Result<(), ClientError> {
         self.http.post_json::<_, Ignored>("/host/logs", &lines).await.map(drop)
     }
@@ -274,21 +232,9 @@ impl HostClient {
         self.http.get_json("/host/images").await
     }
 
-    /// The apps of its running jobs, by address.
-    pub async fn apps(&self) -> Result<BTreeMap<IpAddr, AppId>, ClientError> {
-        self.http.get_json("/host/apps").await
-    }
-
-    /// The owners of its running jobs outside partition `system`, by address. Older daemons have no teams, and
-    /// include system jobs.
+    /// The owners of its running jobs outside partition `system`, by address.
     pub async fn owners(&self) -> Result<BTreeMap<IpAddr, JobOwner>, ClientError> {
-        match self.http.get_json("/host/owners").await {
-            Err(ClientError::NotFound { .. }) => {
-                let owner = |(ip, app)| (ip, JobOwner { app: Some(app), ..JobOwner::default() });
-                Ok(self.apps().await?.into_iter().map(owner).collect())
-            }
-            owners => owners,
-        }
+        self.http.get_json("/host/owners").await
     }
 
     /// Makes the host request the [owners](Self::owners) of the host at `ip` now, and waits until its firewall has them.

@@ -103,12 +103,6 @@ impl ContainerConfig {
     pub fn services(&self) -> impl Iterator<Item = &Service> {
         self.ports.iter().filter_map(|port| port.service.as_ref()).chain(&self.service)
     }
-
-    /// Whether it has a health check that needs no port, which older daemons do not know.
-    pub fn has_standalone_check(&self) -> bool {
-        let mut checks = self.services().filter_map(|service| service.check.as_ref());
-        self.service.is_some() || checks.any(|check| check.standalone)
-    }
 }
 
 /// A mount from the host.

@@ -6,7 +6,6 @@ use kit_http::{ClientError, Request, encode_component};
 use serde::{Deserialize, Serialize};
 
 use crate::HostClient;
-use crate::exec::unless_too_old;
 
 /// The host reads every copy.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -46,7 +45,6 @@ impl HostClient {
     /// How the volume differs from the files of the last job that has started with it.
     pub async fn volume_copies(&self, volume: &str) -> Result<VolumeCopies, ClientError> {
         let path = format!("/storage/volumes/{}/copies", encode_component(volume));
-        let response = self.http().call(Request::get(&path).timeout(TIMEOUT)).await;
-        response.map_err(|error| unless_too_old(error, "compare a volume's files"))
+        self.http().call(Request::get(&path).timeout(TIMEOUT)).await
     }
 }

@@ -41,7 +41,8 @@ pub struct Credential {
     pub generation: u64,
     /// Drawn at random with every change, so that two hosts can see whether theirs are the same.
     pub id: String,
-    /// Whether hosts refuse calls without it.
+    /// Whether hosts refuse calls without it. It is false until a bootstrap, a join or an update, because new hosts
+    /// have no common key with which they could agree on one. It never becomes false again.
     pub required: bool,
     /// From the newest to the oldest.
     pub keys: Vec<String>,
@@ -62,7 +63,6 @@ impl Credential {
         let mut changed = self.clone();
         match change {
             CredentialChange::Require => changed.required = true,
-            CredentialChange::Relax => changed.required = false,
             CredentialChange::Rotate => {
                 changed.keys.insert(0, random());
                 changed.keys.truncate(KEPT);
@@ -132,8 +132,6 @@ pub struct CredentialStatus {
 pub enum CredentialChange {
     /// Hosts refuse calls without it from now on.
     Require,
-    /// Hosts accept calls without it again.
-    Relax,
     /// A new key; the oldest that was accepted no longer is.
     Rotate,
 }
@@ -142,7 +140,7 @@ pub enum CredentialChange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CredentialOrder {
     pub change: CredentialChange,
-    /// Make the change even if some hosts or callers are not ready for it.
+    /// Make the change even if some hosts are not ready for it.
     #[serde(default)]
     pub force: bool,
 }

@@ -103,7 +103,6 @@ impl fmt::Debug for EncryptionSeed {
     }
 }
 
-/// Daemons before 0.4.0 respond to all of these with status 404.
 impl HostClient {
     pub async fn encryption(&self) -> Result<EncryptionStatus, ClientError> {
         self.http().get_json("/host/encryption").await

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use kit_http::{ApiError, ClientError, ErrorCode, Request, Upgraded};
+use kit_http::{ClientError, Request, Upgraded};
 use kit_ids::JobId;
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ pub const DOWNLOAD_COMMAND: &str = "flynn:download";
 /// A built-in command of every job. It extracts a tar archive from stdin to the path that is its argument.
 pub const UPLOAD_COMMAND: &str = "flynn:upload";
 
-/// The body of `POST /host/jobs/ID/exec` and `exec-as`.
+/// The body of `POST /host/jobs/ID/exec`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ExecRequest {
@@ -39,37 +39,11 @@ impl HostClient {
     /// Starts a command in a job. The connection has [frames](crate::frame) from its first byte on, without a
     /// greeting. Closing it ends the command.
     pub async fn exec(&self, job: &JobId, request: &ExecRequest) -> Result<Upgraded, ClientError> {
-        // Hosts up to 0.5.0 would ignore these fields, and have no `exec-as`.
-        let (endpoint, action) = if request.user.is_empty() && request.working_dir.is_empty() {
-            ("exec", "run commands in jobs or copy their files")
-        } else {
-            ("exec-as", "run a command as another user or in another directory")
-        };
-        let path = format!("/host/jobs/{job}/{endpoint}");
+        let path = format!("/host/jobs/{job}/exec");
         let request = Request::new(http::Method::POST, &path).json(request)?;
-        let upgraded = self.http().upgrade(request.timeout(START_TIMEOUT), UPGRADE_PROTOCOL).await;
-        upgraded.map_err(|error| unless_too_old(error, action))
-    }
-
-    /// Fails if the host has no built-in commands. `unused` is the ID of a job that does not exist.
-    pub async fn check_copy_support(&self, unused: &JobId) -> Result<(), ClientError> {
-        match self.exec(unused, &ExecRequest::default()).await {
-            Err(error) if error.api_code() != Some(ErrorCode::ObjectNotFound) => Err(error),
-            Ok(_) | Err(_) => Ok(()),
-        }
+        self.http().upgrade(request.timeout(START_TIMEOUT), UPGRADE_PROTOCOL).await
     }
 }
 
 /// Longer than a host waits for a command to start.
 const START_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(45);
-
-/// Explains the response of a host that does not know a route. An unknown object has a JSON error instead.
-pub(crate) fn unless_too_old(error: ClientError, action: &str) -> ClientError {
-    if !matches!(error, ClientError::NotFound { .. }) {
-        return error;
-    }
-    let error = ApiError::precondition_failed(format!(
-        "this version of flynn-host cannot {action}: run `flynn-host update`"
-    ));
-    ClientError::Api { status: error.status(), error: Box::new(error) }
-}

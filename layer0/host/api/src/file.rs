@@ -8,7 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::omit::empty;
 
 const DEFAULT_MODE: u32 = 0o644;
-/// Marks a directory whose files are in a layer. Versions up to 0.5.0 refuse this mode, so they mount no empty directory.
+/// Marks a directory whose files are in a layer.
 const LAYER_MODE: u32 = 0o40755;
 /// Where an image has the files of such directories.
 const LAYER_DIRECTORIES: &str = "/.flynn/directories";

@@ -81,7 +81,7 @@ pub struct FloatingIpStatus {
 }
 
 impl HostClient {
-    /// The host's view of the floating IP. Older daemons respond with 404.
+    /// The host's view of the floating IP.
     pub async fn floating_ip(&self) -> Result<FloatingIpStatus, ClientError> {
         self.http().get_json("/host/floating-ip").await
     }

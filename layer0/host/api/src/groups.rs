@@ -41,7 +41,7 @@ pub struct JobNames {
     pub dotted: BTreeSet<String>,
     /// The host name or address of each host alias; `None` if its variable contains none.
     pub aliases: BTreeMap<String, Option<String>>,
-    /// Whether its host translates the [stable addresses](stable_address) of its group's names. Older daemons do not.
+    /// Whether its host translates the [stable addresses](stable_address) of its group's names. It does not on the host's network.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_stable_addresses: bool,
 }

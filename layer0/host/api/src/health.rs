@@ -23,8 +23,6 @@ pub struct HostHealth {
     /// Addresses of the members it knows.
     #[serde(deserialize_with = "null_as_default")]
     pub members: Vec<Ipv4Addr>,
-    /// Whether its daemon isolates teams from each other; false for older versions.
-    pub isolates_teams: bool,
 }
 
 /// Total and free bytes. A total of zero means unknown.

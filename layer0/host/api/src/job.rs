@@ -46,7 +46,7 @@ pub struct Job {
     /// Whether its host restarts it whenever it ended without a stop request.
     #[serde(default, deserialize_with = "null_as_default", skip_serializing_if = "empty")]
     pub resurrect: bool,
-    /// An extension: when its host restarts it. Hosts of 0.5.0 drop it.
+    /// An extension: when its host restarts it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<RestartPolicy>,
     /// Bundles of devices and capabilities.

@@ -20,7 +20,6 @@ mod databases;
 mod drain;
 mod encryption;
 mod exec;
-mod features;
 mod file;
 mod floating_ip;
 pub mod frame;
@@ -40,7 +39,6 @@ mod prefix;
 mod probe;
 mod restart;
 mod services;
-mod sink;
 mod status;
 mod tags;
 mod teams;
@@ -107,18 +105,17 @@ pub use restart::{
     HealthPolicy, RestartOn, RestartPolicy, RestartToken, SchedulerHeartbeat, UNHEALTHY_PREFIX,
 };
 pub use services::{is_database_alias, is_peer_name, is_platform_service};
-pub use sink::{Sink, SinkInfo};
 pub use status::{
-    Capacity, Command, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, Isolation,
-    MemberChange, NetworkConfig, OverlayConfig, PullInfo, Refusal, ResourceCheck,
+    Capacity, DiscoverdConfig, Draining, HostPort, HostResources, HostStatus, Isolation,
+    MemberChange, NetworkConfig, OverlayConfig, Refusal, ResourceCheck,
 };
 pub use tags::parse_tags;
 pub use teams::{DEFAULT_TEAM, INSTANCE_TEAM, JobOwner, META_TEAM};
 pub use timestamp::Timestamp;
 pub use usage::{HostUsage, JobUsage};
 pub use volume::{
-    ProviderSpec, StorageSpace, VOLUME_KEPT_FREE, VolumeEvent, VolumeEventKind, VolumeInfo,
-    VolumeResize, VolumeResized, VolumeSpace,
+    StorageSpace, VOLUME_KEPT_FREE, VolumeEvent, VolumeEventKind, VolumeInfo, VolumeResize,
+    VolumeResized, VolumeSpace,
 };
 pub use volume_files::{VOLUME_IDLE_TIMEOUT, VOLUME_UPLOAD_TIMEOUT};
 pub use volume_move::{MovedVolume, VolumeCopy, VolumeCopyProgress, VolumeMove, VolumeMoveState};

@@ -46,7 +46,7 @@ pub struct LogFilter {
     pub sources: Vec<String>,
     /// Text that the message contains.
     pub text: String,
-    /// Whether the text matches in any case. Hosts before 0.4.0 match the exact text.
+    /// Whether the text matches in any case.
     #[serde(default)]
     pub ignore_case: bool,
 }
@@ -97,7 +97,7 @@ impl LogFilter {
 }
 
 impl HostClient {
-    /// One page of a search. Older daemons respond with 404.
+    /// One page of a search.
     pub async fn search_log(&self, query: &LogQuery) -> Result<LogPage, ClientError> {
         self.http().post_json("/host/logs/search", query).await
     }

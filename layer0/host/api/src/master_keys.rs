@@ -46,7 +46,7 @@ impl fmt::Debug for MasterKeys {
 }
 
 impl HostClient {
-    /// The host's master keys. Older daemons respond with status 404.
+    /// The host's master keys.
     pub async fn master_keys(&self) -> Result<MasterKeys, ClientError> {
         self.http().get_json(PATH).await
     }

@@ -112,7 +112,7 @@ impl ActiveJob {
 impl HostClient {
     /// Sets or removes the restart policy of a job, or of its latest successor. A job that has a policy keeps its
     /// restart count, and removing the policy cancels a pending restart. A `conflict` says that the host will not
-    /// restart this job. Hosts of 0.5.0 respond with "not found".
+    /// restart this job.
     pub async fn set_restart_policy(
         &self,
         id: &JobId,
@@ -125,7 +125,7 @@ impl HostClient {
         }
     }
 
-    /// Returns when the token is on the host's disk. Hosts of 0.5.0 respond with "not found".
+    /// Returns when the token is on the host's disk.
     pub async fn scheduler_heartbeat(&self, beat: &SchedulerHeartbeat) -> Result<(), ClientError> {
         self.http().put_json::<_, Ignored>("/host/scheduler-heartbeat", beat).await.map(drop)
     }

@@ -183,33 +183,3 @@ pub struct Refusal {
     /// The host's generation at the refusal.
     pub generation: u64,
 }
-
-/// The body and answer of `POST /host/update`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Command {
-    /// The new daemon's program.
-    pub path: String,
-    #[serde(deserialize_with = "null_as_default")]
-    pub args: Vec<String>,
-    /// Its pid, in the answer.
-    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "empty")]
-    pub pid: u32,
-    /// How long the old daemon keeps running, in nanoseconds.
-    #[serde(deserialize_with = "null_as_default", skip_serializing_if = "Option::is_none")]
-    pub shutdown_delay: Option<i64>,
-}
-
-/// One item of the stream of `POST /host/pull/images`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct PullInfo {
-    pub name: String,
-    /// One of `image` and `layer`.
-    #[serde(rename = "type")]
-    pub kind: String,
-    /// The artifact, of an image.
-    pub artifact: Option<serde_json::Value>,
-    /// The layer, of a layer.
-    pub layer: Option<serde_json::Value>,
-}

@@ -89,16 +89,3 @@ pub enum VolumeEventKind {
     #[serde(other)]
     Unknown,
 }
-
-/// The body and answer of `POST /storage/providers`.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ProviderSpec {
-    /// Its id; generated when empty.
-    #[serde(deserialize_with = "null_as_default")]
-    pub id: String,
-    #[serde(deserialize_with = "null_as_default")]
-    pub kind: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub metadata: Option<serde_json::Value>,
-}

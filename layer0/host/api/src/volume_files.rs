@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
-use kit_http::{ClientError, ErrorCode, Request, encode_component};
+use kit_http::{ClientError, Request, encode_component};
 
-use crate::exec::unless_too_old;
 use crate::{CopyPart, HostClient, VolumeInfo};
 
 /// How long the upload of a volume may take.
@@ -30,9 +29,7 @@ impl HostClient {
         part: &CopyPart,
     ) -> Result<impl Stream<Item = Result<Bytes, ClientError>> + Send + use<>, ClientError> {
         let request = part.request(&files_path(id))?;
-        let response = self.http().send(request).await;
-        let response =
-            response.map_err(|error| unless_too_old(error, "transfer the files of volumes"))?;
+        let response = self.http().send(request).await?;
         Ok(response.into_stream(Some(VOLUME_IDLE_TIMEOUT)))
     }
 
@@ -47,12 +44,6 @@ impl HostClient {
         S: Stream<Item = Result<Bytes, E>> + Send + 'static,
         E: Into<Box<dyn std::error::Error + Send + Sync>> + 'static,
     {
-        // An older host would close the connection during the upload, without a usable error.
-        if let Some(error) = self.export_volume(id).await.err()
-            && error.api_code() != Some(ErrorCode::ObjectNotFound)
-        {
-            return Err(error);
-        }
         let request = Request::new(http::Method::PUT, &format!("{}?size={size}", files_path(id)));
         self.http().call(request.body_stream(archive).timeout(VOLUME_UPLOAD_TIMEOUT)).await
     }

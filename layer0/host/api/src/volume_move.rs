@@ -15,11 +15,9 @@ use std::time::Duration;
 
 use http::Method;
 use kit_http::{ClientError, Request, encode_component};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::HostClient;
-use crate::exec::unless_too_old;
 
 /// A step may wait for the disk, or delete many files.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
@@ -78,10 +76,9 @@ pub struct MovedVolume {
 }
 
 impl HostClient {
-    /// The moves that the host takes part in. Like all calls of a move, it fails with `precondition_failed` on an older
-    /// daemon.
+    /// The moves that the host takes part in.
     pub async fn volume_moves(&self) -> Result<Vec<VolumeMove>, ClientError> {
-        self.call_move(Request::get("/storage/moves")).await
+        self.http().call(Request::get("/storage/moves")).await
     }
 
     /// Starts or continues a copy to this host, and waits up to two seconds for it. Repeat the call until it is done.
@@ -94,7 +91,7 @@ impl HostClient {
         move_id: &str,
         copy: &VolumeCopy,
     ) -> Result<VolumeCopyProgress, ClientError> {
-        self.call_move(Request::new(Method::PUT, &path(move_id, "/copy")).json(copy)?).await
+        self.http().call(Request::new(Method::PUT, &path(move_id, "/copy")).json(copy)?).await
     }
 
     /// Withdraws a volume from new jobs; running ones keep it. Fails with `conflict` after the move has ended here.
@@ -124,16 +121,8 @@ impl HostClient {
     }
 
     async fn send_step(&self, request: Request) -> Result<(), ClientError> {
-        self.http().send(request.timeout(STEP_TIMEOUT)).await.map(drop).map_err(explain)
+        self.http().send(request.timeout(STEP_TIMEOUT)).await.map(drop)
     }
-
-    async fn call_move<T: DeserializeOwned>(&self, request: Request) -> Result<T, ClientError> {
-        self.http().call(request).await.map_err(explain)
-    }
-}
-
-fn explain(error: ClientError) -> ClientError {
-    unless_too_old(error, "move volumes")
 }
 
 fn path(move_id: &str, step: &str) -> String {

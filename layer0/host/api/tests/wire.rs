@@ -5,7 +5,7 @@ use std::fmt::Debug;
 
 use host_api::{
     ActiveJob, AttachFlags, AttachReq, Event, EventKind, HostStatus, Job, JobStatus, NetworkConfig,
-    Refusal, ResourceCheck, ResourceKind, Sink, VolumeInfo,
+    Refusal, ResourceCheck, ResourceKind, VolumeInfo,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -67,7 +67,6 @@ fn small_bodies() {
         same(r#"{"resource":"memory","requested":5,"available":3,"generation":9}"#);
     assert_eq!(refusal.resource, ResourceKind::Memory);
     same::<VolumeInfo>(r#"{"id":"v1","type":"data","created_at":"2021-01-01T00:00:00Z"}"#);
-    same::<Sink>(r#"{"id":"s","kind":"syslog","config":{"url":"syslog://x"},"host_managed":true}"#);
     let attach: AttachReq = same(r#"{"job_id":"h-u","flags":23}"#);
     assert!(attach.flags.has(AttachFlags::STDIN) && !attach.flags.has(AttachFlags::LOGS));
 }

@@ -152,20 +152,6 @@ impl Addresses {
         Some((before, lease.clone()))
     }
 
-    /// Marks a job as a database server; returns its address if it was not marked before.
-    pub(crate) fn mark_database(&mut self, job: &JobId) -> Option<Ipv4Addr> {
-        let lease = self.leases.get_mut(job)?;
-        (!std::mem::replace(&mut lease.database, true)).then_some(lease.ip)
-    }
-
-    /// Sets a job's team and app group; true if it had others.
-    pub(crate) fn set_owner(&mut self, job: &JobId, owner: JobOwner) -> bool {
-        let Some(lease) = self.leases.get_mut(job) else { return false };
-        let differs = lease.team != owner.team || lease.app_group != owner.app_group;
-        (lease.team, lease.app_group) = (owner.team, owner.app_group);
-        differs
-    }
-
     /// Sets a job's confinement; true if it had another one.
     pub(crate) fn set_confinement(&mut self, job: &JobId, wanted: &Confinement) -> bool {
         let lease = self.leases.get_mut(job).filter(|lease| lease.confinement != *wanted);

@@ -392,27 +392,7 @@ impl Network {
         self.save_and_apply(&state, Some(&rules)).await
     }
 
-    /// Applies the rules of database servers to a job that an older version attached without them.
-    pub async fn restrict_database(&self, job: &JobId) -> Result<(), NetworkError> {
-        let mut state = self.state.lock().await;
-        let Some(ip) = state.addresses.mark_database(job) else { return Ok(()) };
-        let rules = ruleset::add_database(&self.config, ip);
-        self.save_and_apply(&state, Some(&rules)).await
-    }
-
-    /// Restores the team and the app group of a running job, which an older version drops from the stored state.
-    pub async fn restore_owner(&self, job: &JobId, owner: JobOwner) -> Result<(), NetworkError> {
-        let mut state = self.state.lock().await;
-        if !state.addresses.set_owner(job, owner) {
-            return Ok(());
-        }
-        self.number_groups(&mut state);
-        let lease = state.addresses.leases().get(job).cloned();
-        self.fast_path.add(lease.as_slice()).await;
-        self.save_and_apply(&state, None).await
-    }
-
-    /// Restores the confinement of a running job, which an older version drops from the stored state.
+    /// Replaces the confinement of a running job. Only the daemon's `from_0_6` needs it.
     pub async fn restore_confinement(
         &self,
         job: &JobId,

@@ -12,9 +12,9 @@
 //! 2474). The sending host writes the mark, and the receiving host decides by it. Hosts trust only
 //! each other: packets of the tunnel are accepted from members only.
 //!
-//! Jobs of teams other than the default one have marks of their own, which older hosts drop. Such a
+//! Jobs of teams other than the default one have marks of their own. Such a
 //! job reaches another host's job only if both hosts know both addresses to be of the same group
-//! (ADR 25). Confined jobs have another mark that older hosts drop (ADR 29).
+//! (ADR 25). Confined jobs have another mark (ADR 29).
 //!
 //! A team's database server is in a group with its peers only, and its host decides which other jobs reach the
 //! database's port (ADR 62). Its replies from that port have the mark of the default team: a client of that team sends
@@ -178,7 +178,7 @@ pub(crate) fn attach(config: &Config, lease: &Lease) -> String {
 }
 
 /// Applies the rules of database servers to an address.
-pub(crate) fn add_database(config: &Config, ip: Ipv4Addr) -> String {
+fn add_database(config: &Config, ip: Ipv4Addr) -> String {
     format!("add element inet {} databases {{ {ip} }}\n", config.table)
 }
 

@@ -23,8 +23,6 @@ const BUILD_SERVICES: [&str; 3] = ["blobstore", "controller", "registry"];
 pub trait Installation {
     const VERSION: &'static str;
 
-    /// The error for `--discovery`.
-    fn no_discovery_server() -> anyhow::Error;
     /// Fails if a daemon has run in this directory, and its state is not there now.
     fn check_data_dir(data_dir: &Path) -> anyhow::Result<()>;
     /// Makes later starts depend on this directory.
@@ -49,9 +47,6 @@ pub struct DaemonArgs {
     /// Comma-separated IP addresses of the cluster's initial hosts, or of members of a cluster to join.
     #[arg(long, value_delimiter = ',')]
     peer_ips: Vec<Ipv4Addr>,
-    /// No longer supported: use --peer-ips.
-    #[arg(long, hide = true, value_name = "URL")]
-    discovery: Option<String>,
     /// Host ID. Defaults to the ID of the last start, and at first to the hostname without dashes.
     #[arg(long)]
     id: Option<String>,
@@ -139,9 +134,6 @@ pub fn run<I: Installation>(args: DaemonArgs) -> anyhow::Result<()> {
         return startup::probe_only(&args.data_dir);
     }
     let (args, flags) = with_config_file(args)?;
-    if args.discovery.is_some() {
-        return Err(permanent(I::no_discovery_server()));
-    }
     // Before the namespace is pinned, in which a disk that is mounted later would not appear.
     I::check_data_dir(&args.data_dir).map_err(permanent)?;
     std::fs::create_dir_all(&args.data_dir).context("cannot create the data directory")?;

@@ -15,9 +15,8 @@ use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use kit_auth::{Credentials, Keys};
 use kit_http::{ApiError, Json};
-use kit_ids::AppId;
 
-use crate::host::{Host, app_of, is_database};
+use crate::host::{Host, is_database};
 use crate::{members, registration_proxy, remote_owners};
 
 /// Where a request comes from.
@@ -29,7 +28,7 @@ pub(super) enum Caller {
 }
 
 /// Refuses apps, builds, database servers, and callers from other machines without the host credential.
-/// Until it is required, other hosts of the cluster may call without it.
+/// Until a bootstrap or a join, the host's peers may call without it, because they must agree on one first.
 pub(super) async fn check(
     State(host): State<Arc<Host>>,
     mut request: Request,
@@ -53,7 +52,7 @@ pub(super) async fn check(
     }
 }
 
-/// Also refuses other hosts without the credential while it is optional. It runs after [`check`].
+/// Refuses peers without the credential even before the bootstrap. It runs after [`check`].
 pub(super) async fn require_credential(
     State(host): State<Arc<Host>>,
     Extension(caller): Extension<Caller>,
@@ -63,7 +62,7 @@ pub(super) async fn require_credential(
     if caller == Caller::Own || has_credential(&host, request.headers()) {
         return next.run(request).await;
     }
-    host.callers.refused_member();
+    host.member_lacks_credential.notify_one();
     ApiError::unauthorized("this call needs the host credential").into_response()
 }
 
@@ -119,7 +118,7 @@ pub(super) async fn allowed(
             }
         }
     }
-    Ok(Json(AllowedCallers { hosts, jobs, teams: Some(teams), names }))
+    Ok(Json(AllowedCallers { hosts, jobs, teams, names }))
 }
 
 /// The owners of this host's jobs, by address, for the firewalls of other hosts.
@@ -130,13 +129,6 @@ pub(super) async fn owners(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAdd
 /// Requests the owners of the host at `ip` now, because it starts a job.
 pub(super) async fn refresh_owners(State(host): State<Arc<Host>>, Path(ip): Path<Ipv4Addr>) {
     remote_owners::refresh(&host, &[ip].into()).await;
-}
-
-/// The apps of this host's jobs, by address: older daemons need them if apps are isolated.
-pub(super) async fn apps(State(host): State<Arc<Host>>) -> Json<BTreeMap<IpAddr, AppId>> {
-    let jobs = host.jobs.list().await;
-    let running = jobs.iter().map(|record| &record.active).filter(|job| !job.status.has_ended());
-    Json(running.filter_map(|active| Some((active.internal_ip?, app_of(&active.job)?))).collect())
 }
 
 /// The running job with this address.
@@ -151,12 +143,11 @@ pub(super) fn check_remote(host: &Host, ip: IpAddr, headers: &HeaderMap) -> Resu
     if has_credential(host, headers) {
         return Ok(());
     }
-    host.callers.note(ip);
     if members::is_member(host, ip) {
         if !host.settings.now().credential.is_some_and(|credential| credential.required) {
             return Ok(());
         }
-        host.callers.refused_member();
+        host.member_lacks_credential.notify_one();
     }
     let text = "calls from other machines need the host credential: use flynn-host on a host of \
                 the cluster";

@@ -26,8 +26,8 @@ pub(super) async fn replace(
     State(host): State<Arc<Host>>,
     Json(set): Json<DrainSet>,
 ) -> Result<Json<Value>, ApiError> {
-    let changed = host.drains.change(|current| *current = set).await;
-    changed.map(|_| Json(json!({}))).map_err(|error| store_error(&error))
+    let replaced = host.drains.replace(set).await;
+    replaced.map(|()| Json(json!({}))).map_err(|error| store_error(&error))
 }
 
 pub(super) async fn append_lines(

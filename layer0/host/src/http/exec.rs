@@ -43,7 +43,7 @@ enum Control {
     EndInput,
 }
 
-pub(super) async fn exec(
+pub(crate) async fn exec(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
     mut request: Request,

@@ -15,7 +15,7 @@ use crate::members;
 const MEMINFO: &str = "/proc/meminfo";
 
 /// Runs on a thread of its own, because a broken disk may not answer.
-pub(super) async fn health(State(host): State<Arc<Host>>) -> Result<Json<HostHealth>, ApiError> {
+pub(crate) async fn health(State(host): State<Arc<Host>>) -> Result<Json<HostHealth>, ApiError> {
     let data_dir = host.config.data_dir.clone();
     let looked = tokio::task::spawn_blocking(move || (disk(&data_dir), memory())).await;
     let (disk, memory) = looked.map_err(|lost| ApiError::internal(&lost))?;
@@ -24,7 +24,6 @@ pub(super) async fn health(State(host): State<Arc<Host>>) -> Result<Json<HostHea
         disk,
         memory,
         members: members::addresses(&host).into_iter().collect(),
-        isolates_teams: true,
         now: Timestamp::from(host.clock.wall()),
     }))
 }

@@ -58,7 +58,7 @@ pub(super) async fn get(
     Ok(Json(without_file_contents(&found.ok_or_else(unknown_job)?.active)).into_response())
 }
 
-pub(super) async fn add(
+pub(crate) async fn add(
     State(host): State<Arc<Host>>,
     Path(id): Path<String>,
     permit: CreatePermit,
@@ -104,7 +104,7 @@ async fn has_disk(host: &Host) -> Result<(), ApiError> {
 }
 
 /// Permission to prepare a job, taken before the request's body is read.
-pub(super) struct CreatePermit(tokio::sync::OwnedSemaphorePermit);
+pub(crate) struct CreatePermit(tokio::sync::OwnedSemaphorePermit);
 
 impl axum::extract::FromRequestParts<Arc<Host>> for CreatePermit {
     type Rejection = ApiError;

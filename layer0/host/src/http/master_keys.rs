@@ -1,4 +1,4 @@
-//! The master keys over HTTP. They have a file of their own, which older daemons leave alone.
+//! The master keys over HTTP. They have a file of their own.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,14 +16,14 @@ use crate::host::Host;
 /// Held from reading the file to replacing it, so that no added key is lost.
 static WRITE_LOCK: Mutex<()> = Mutex::new(());
 
-/// Other machines need the host credential, even while the rest of the API does not require it.
+/// Other machines need the host credential, even before the bootstrap.
 pub(super) async fn get(
     State(host): State<Arc<Host>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
 ) -> Result<Json<MasterKeys>, ApiError> {
     if caller == Caller::Remote && !has_credential(&host, &headers) {
-        host.callers.refused_member();
+        host.member_lacks_credential.notify_one();
         return Err(ApiError::unauthorized("reading the master keys requires the host credential"));
     }
     let path = host.config.data_dir.join(MasterKeys::FILE);

@@ -10,17 +10,16 @@ mod direct;
 mod direct_output;
 mod drains;
 mod encryption;
-mod exec;
+pub(crate) mod exec;
 mod floating_ip;
 pub(crate) mod health;
-mod jobs;
+pub(crate) mod jobs;
 mod layers;
 mod log_search;
 mod logged;
 mod master_keys;
 mod package;
 mod piped_input;
-mod sinks;
 mod status;
 mod volume_files;
 mod volume_moves;
@@ -37,8 +36,8 @@ use serde::Serialize;
 use tokio::sync::broadcast;
 
 use crate::host::Host;
-use crate::join;
 use crate::store::StoreError;
+use crate::{from_0_6, join};
 
 pub(crate) use status::overlay;
 
@@ -48,18 +47,13 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/jobs", get(jobs::list))
         .route("/host/changed-jobs", changed_jobs::route())
         .route("/host/jobs/{id}", get(jobs::get).put(jobs::add).delete(jobs::stop))
-        .route("/host/database-jobs/{id}", put(jobs::add))
-        .route("/host/team-jobs/{id}", put(jobs::add))
-        .route("/host/timed-jobs/{id}", put(jobs::add))
-        .route("/host/v2/jobs/{id}", put(jobs::add))
         .route("/host/jobs/{id}/discoverd-deregister", put(jobs::deregister))
         .route("/host/jobs/{id}/signal/{signal}", put(jobs::signal))
         .route("/host/jobs/{id}/restart-policy", put(jobs::set_policy).delete(jobs::remove_policy))
         .route("/host/scheduler-heartbeat", put(jobs::heartbeat))
         .route("/host/jobs/{id}/exec", post(exec::exec))
-        .route("/host/jobs/{id}/exec-as", post(exec::exec))
         .route("/host/status", get(status::status))
-        .route("/host/health", get(health::health))
+        .route("/host/health", get(from_0_6::health))
         .route("/host/usage", get(crate::usage::get))
         .route("/host/network", post(status::network))
         .route("/host/network/conflicts", get(status::network_conflicts))
@@ -68,7 +62,6 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/members", post(status::members))
         .route("/host/join-tokens", post(join::create_token).delete(join::revoke_tokens))
         .route("/host/callers", get(callers::allowed))
-        .route("/host/apps", get(callers::apps))
         .route("/host/owners", get(callers::owners))
         .route("/host/owners/{ip}/refresh", post(callers::refresh_owners))
         .route(
@@ -90,7 +83,6 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/host/package", get(package::status).put(package::put))
         .route("/host/logs/search", log_search::route())
         .route("/attach", post(attach::attach))
-        .route("/storage/providers", post(volumes::add_provider))
         .route("/storage/providers/{provider}/volumes", post(volumes::create))
         .route("/storage/space", get(volumes::space))
         .route("/storage/volumes", get(volumes::list))
@@ -98,16 +90,12 @@ pub(crate) fn router(host: Arc<Host>) -> Router {
         .route("/storage/volumes/{id}/files", get(volume_files::export).put(volume_files::import))
         .route("/storage/volumes/{id}/copies", get(volume_files::compare_copies))
         .route("/storage/volumes/{id}/size", put(volumes::resize))
-        .route("/storage/volumes/{id}/snapshot", put(volumes::no_snapshot))
-        .route("/storage/volumes/{id}/pull_snapshot", post(volumes::no_snapshot))
-        .route("/storage/volumes/{id}/send", get(volumes::no_snapshot))
         .route(
             "/host/drains",
             get(drains::statuses).put(drains::replace).layer(axum::Extension(drains::SET_LIMIT)),
         )
         .route("/host/logs", post(drains::append_lines))
-        .route("/sinks", get(sinks::list))
-        .route("/sinks/{id}", put(sinks::put).delete(sinks::remove))
+        .merge(from_0_6::routes())
         .merge(volume_moves::routes())
         .merge(backups::routes(host.clone()))
         .merge(encryption::routes(host.clone()))

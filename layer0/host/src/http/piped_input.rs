@@ -86,8 +86,7 @@ impl Attach {
         }
     }
 
-    /// Whether a running job lacks input that was in transit when the previous connection ended. Supervisors of 0.4.0
-    /// do not count it.
+    /// Whether a running job lacks input that was in transit when the previous connection ended.
     async fn has_lost_input(&self, sent: u64) -> bool {
         let Ok(mut supervisor) = Supervisor::connect(&self.host.job_dir(&self.job)) else {
             return false;

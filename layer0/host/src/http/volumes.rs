@@ -1,11 +1,11 @@
-//! Volumes over HTTP. The only provider creates directories, and keeps no snapshots as volumes.
+//! Volumes over HTTP. The only provider creates directories.
 
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use host_api::{ProviderSpec, StorageSpace, Timestamp, VolumeInfo, VolumeResize, VolumeResized};
+use host_api::{StorageSpace, Timestamp, VolumeInfo, VolumeResize, VolumeResized};
 use http::HeaderMap;
 use kit_http::{ApiError, Json, wants_sse};
 use kit_ids::JobId;
@@ -84,26 +84,6 @@ pub(super) async fn complete<T: Send + 'static>(
     let (reply, changed) = tokio::sync::oneshot::channel();
     host.tasks.spawn_until_stop("change a volume", async move { drop(reply.send(change.await)) });
     changed.await.unwrap_or(Err(VolumeError::Stopping)).map_err(volume_error)
-}
-
-/// No provider can be added at run time.
-pub(super) async fn add_provider(
-    Json(spec): Json<ProviderSpec>,
-) -> Result<Json<ProviderSpec>, ApiError> {
-    if spec.kind.is_empty() {
-        return Err(ApiError::validation("kind", "must not be blank"));
-    }
-    if spec.id == PROVIDER {
-        return Err(ApiError::object_exists(format!("provider {PROVIDER:?} already exists")));
-    }
-    Err(ApiError::validation_plain(format!("kind {:?} is not known", spec.kind)))
-}
-
-pub(super) async fn no_snapshot(State(host): State<Arc<Host>>, Path(id): Path<String>) -> ApiError {
-    match host.volumes.get(&id).await {
-        None => unknown(&id),
-        Some(_) => ApiError::validation_plain(format!("provider {PROVIDER:?} cannot snapshot")),
-    }
 }
 
 fn unknown(id: &str) -> ApiError {

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Inner, Jobs, Record};
 use crate::store::{OLD_JOBS, StoreError};
 
-/// The part of a record that only restarts need. Daemons of 0.5.0 drop it when they write the record.
+/// The part of a record that only restarts need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Lineage {

@@ -115,9 +115,8 @@ async fn a_crash_loop_displaces_neither_pending_restarts_nor_the_way_to_stop_it(
     assert_eq!(pending.map(|it| it.active.job.id.clone()).collect::<Vec<_>>(), [waiting]);
 }
 
-/// A daemon of 0.5.0 writes only the records that are not cleaned up, and drops the fields that it does not know.
 #[tokio::test]
-async fn a_pending_restart_is_stored_so_that_an_older_daemon_removes_it() {
+async fn a_pending_restart_is_stored_as_not_cleaned_up() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path()).unwrap();
     let jobs = open(&store);

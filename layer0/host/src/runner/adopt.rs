@@ -34,23 +34,8 @@ pub(crate) async fn adopt_all(host: &Arc<Host>) -> Result<(), StoreError> {
     }
     sweep_processes(host, &live).await;
     restore_network(host, &live).await;
-    let jobs = stages.iter().map(|(record, _)| &record.active.job);
-    for job in jobs.filter(|job| crate::host::is_database(job)) {
-        if let Err(error) = host.network.restrict_database(&job.id).await {
-            tracing::error!(job = %job.id, %error, "cannot apply a database server's firewall rules");
-        }
-    }
-    for job in stages.iter().map(|(record, _)| &record.active.job) {
-        let owner = crate::host::owner_of(job);
-        if (owner.team.is_some() || owner.app_group.is_some())
-            && let Err(error) = host.network.restore_owner(&job.id, owner).await
-        {
-            tracing::error!(job = %job.id, %error, "cannot apply a team's firewall rules");
-        }
-        let confinement = crate::host::confinement(job);
-        if let Err(error) = host.network.restore_confinement(&job.id, &confinement).await {
-            tracing::error!(job = %job.id, %error, "cannot apply the firewall rules for confined jobs");
-        }
+    for (record, _) in &stages {
+        crate::from_0_6::confine(host, &record.active.job).await;
     }
     host.scratch.sweep(&live).await;
     sweep_layers(host).await;

@@ -19,8 +19,6 @@ use crate::volumes::snapshots::{Work, Writers};
 
 /// Health checks stay suspended for this long after a pause, so that those in progress do not count.
 const RECOVERY_TIME: Duration = Duration::from_secs(2);
-/// The limit for a job that is killed if its check fails, and whose supervisor is too old to suspend checks.
-const CHECKED_PAUSE: Duration = Duration::from_secs(2);
 
 /// The end of one pause would end another one of the same job.
 static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
@@ -55,16 +53,13 @@ impl HostJobs {
         writers
     }
 
-    /// Returns whether each job is safe from being killed by its health checks.
-    fn suspend_checks(&self, jobs: &[&Job], duration: Duration) -> bool {
+    fn suspend_checks(&self, jobs: &[&Job], duration: Duration) {
         let Self(host, runtime) = self;
         let orders = jobs.iter().map(async |job| {
-            let mut checks = job.config.services().filter_map(|service| service.check.as_ref());
-            let can_be_killed = checks.any(|check| check.kill_down);
-            order(&host.job_dir(&job.id), Order::SuspendChecks { duration }).await.is_ok()
-                || !can_be_killed
+            // A job without a supervisor has exited, and has no checks.
+            drop(order(&host.job_dir(&job.id), Order::SuspendChecks { duration }).await);
         });
-        runtime.block_on(join_all(orders)).into_iter().all(|is_safe| is_safe)
+        runtime.block_on(join_all(orders));
     }
 
     fn freeze(&self, jobs: &[&Job], limit: Duration, work: Work<'_>) -> io::Result<()> {
@@ -107,9 +102,8 @@ impl Writers for HostJobs {
         let (duration, result) = if jobs.is_empty() {
             (Duration::ZERO, work(Instant::now() + limit))
         } else {
-            let is_safe = self.suspend_checks(&jobs, limit + RECOVERY_TIME);
-            let (start, limit) =
-                (Instant::now(), if is_safe { limit } else { limit.min(CHECKED_PAUSE) });
+            self.suspend_checks(&jobs, limit + RECOVERY_TIME);
+            let start = Instant::now();
             let result = self.freeze(&jobs, limit, work);
             (start.elapsed(), result)
         };

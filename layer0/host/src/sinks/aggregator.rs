@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
+use discoverd_api::Instance;
 use kit_backoff::Backoff;
 use kit_http::ClientError;
 use kit_ids::HostId;
@@ -18,6 +19,8 @@ use tokio::sync::watch;
 use super::Progress;
 use crate::logs::{Feed, Logs, Position};
 
+/// Instance metadata: port of an aggregator's HTTP API, if not 80.
+const HTTP_PORT: &str = "http_port";
 /// Timeout for connecting and for asking which line is the last one.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for sending a batch; after it the connection is made again.
@@ -31,15 +34,6 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 pub(super) struct Aggregator {
     addr: String,
     http: String,
-}
-
-/// The configuration of a sink of this type.
-#[derive(Debug, Deserialize)]
-struct Config {
-    addr: String,
-    /// An extension: the base URL of its HTTP API, if that is not port 80 of the same address.
-    #[serde(default)]
-    http: Option<String>,
 }
 
 /// One host's position in the answer to `GET /cursors`.
@@ -61,12 +55,11 @@ enum SendError {
 }
 
 impl Aggregator {
-    pub(super) fn of(config: &serde_json::Value) -> Option<Self> {
-        let Config { addr, http } = Config::deserialize(config).ok()?;
-        let (ip, port) = addr.rsplit_once(':')?;
-        port.parse::<u16>().ok()?;
-        let http = http.unwrap_or_else(|| format!("http://{ip}"));
-        Some(Self { addr, http })
+    /// `None` if the instance's address is invalid.
+    pub(super) fn new(instance: &Instance) -> Option<Self> {
+        let port = instance.meta.get(HTTP_PORT).map_or("80", String::as_str);
+        let http = format!("http://{}:{port}", instance.host()?);
+        Some(Self { addr: instance.addr.clone(), http })
     }
 
     /// Sends lines until it is dropped.

@@ -1,7 +1,7 @@
 //! This host's part in moves of volumes. `host_api::VolumeMove` and its module describe the protocol.
 //!
 //! A move has a record and at most one directory, which holds the sealed source or the copy. Jobs get only directories
-//! that are named after a volume, so one rename seals or publishes it, and no older daemon mounts it. A record is
+//! that are named after a volume, so one rename seals or publishes it. A record is
 //! stored before the rename that seals, and after the one that publishes; after a crash between the two, the directory
 //! tells what has happened. All changes hold the lock of the known volumes.
 

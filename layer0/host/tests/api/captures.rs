@@ -13,7 +13,6 @@ async fn a_job_waits_for_its_network() {
     for (method, path, body, status, want) in [
         ("GET", "/host/jobs", "", 200, "{}"),
         ("GET", "/storage/volumes", "", 200, "[]"),
-        ("GET", "/sinks", "", 200, "[]"),
         ("PUT", "/host/jobs/host1-j1", JOB, 200, "{}"),
         (
             "PUT",
@@ -58,13 +57,6 @@ async fn a_job_waits_for_its_network() {
             r#"{"code":"object_not_found","message":"host: unknown job","retry":false}"#,
         ),
         ("DELETE", "/host/jobs/host1-j1", "", 200, ""),
-        (
-            "POST",
-            "/storage/providers",
-            "{}",
-            400,
-            r#"{"code":"validation_error","message":"kind must not be blank","detail":{"field":"kind"},"retry":false}"#,
-        ),
         (
             "POST",
             "/storage/providers/odd/volumes",

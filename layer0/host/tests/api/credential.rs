@@ -69,19 +69,18 @@ async fn hosts_agree_on_a_credential_and_then_refuse_callers_without_it() {
 
     let path = "/host/status";
     assert_eq!(ask(STRANGER, server, path, "").await, 401, "whatever the firewall lets through");
-    assert_eq!(ask(SECOND, server, path, "").await, 200, "a host of an older version");
+    assert_eq!(ask(SECOND, server, path, "").await, 200, "a peer before the bootstrap");
     assert_eq!(ask(SECOND, server, "/host/credential/key", "").await, 401);
     assert_eq!(ask(SECOND, server, "/host/master-keys", "").await, 401);
     assert_eq!(ask(SECOND, server, "/host/encryption", "").await, 401);
     assert_eq!(ask(SECOND, server, "/storage/backups/file?name=config", "").await, 401);
     let order = |change| CredentialOrder { change, force: false };
-    let refused = first.client.change_credential(order(CredentialChange::Require)).await;
-    let refused = refused.unwrap_err().to_string();
-    assert!(refused.contains("127.0.1.2 called"), "{refused}");
 
     let key = key_of(&second.client).await;
-    let force = CredentialOrder { change: CredentialChange::Require, force: true };
-    assert!(first.client.change_credential(force).await.unwrap().required);
+    let required = first.client.change_credential(order(CredentialChange::Require)).await;
+    assert!(required.unwrap().required);
+    let (status, _) = first.ask("POST", "/host/credential", r#"{"change":"relax"}"#).await;
+    assert_eq!(status, 400, "it cannot be made optional again");
     assert!(agreement([&first.client, &second.client]).await.required);
     assert_eq!(ask(SECOND, server, path, "").await, 401);
     assert_eq!(ask(SECOND, server, path, &key).await, 200);

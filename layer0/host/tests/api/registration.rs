@@ -8,9 +8,7 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::{get, put};
 use futures_util::{StreamExt as _, stream};
-use host_api::{
-    DiscoverdConfig, EventKind, HostClient, Job, JobOwner, META_TEAM, NetworkConfig, Port, Service,
-};
+use host_api::{DiscoverdConfig, EventKind, JobOwner, NetworkConfig, Port, Service};
 use kit_http::sse;
 use kit_tasks::Tasks;
 use serde_json::{Value, json};
@@ -373,30 +371,18 @@ async fn the_host_registers_a_member_under_its_short_names() {
 }
 
 #[tokio::test]
-async fn an_older_daemon_gets_no_job_of_a_team() {
-    let tasks = Tasks::root("test");
-    let old = Router::new()
-        .route("/host/jobs/{id}", put(async || axum::Json(json!({}))))
-        .route("/host/apps", get(async || axum::Json(json!({"10.0.0.2": APP_ID}))));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = kit_http::serve(&tasks, listener, kit_http::finish(old)).unwrap().addr();
-    let http = kit_http::Client::builder(&format!("http://{addr}")).build().unwrap();
-    let client = HostClient::from_client(http);
-    let mut job = Job::new("host1-a".parse().unwrap());
-    client.add_job(&job).await.unwrap();
-    job.metadata.insert(META_TEAM.to_owned(), "retail".to_owned());
-    let refusal = client.add_job(&job).await.unwrap_err();
-    assert_eq!(refusal.api_code(), Some(kit_http::ErrorCode::Conflict));
-    assert!(refusal.to_string().contains("cannot isolate jobs of team \"retail\""), "{refusal}");
-    job.metadata = [(host_api::META_GROUP.to_owned(), APP_ID.to_owned())].into();
-    let refusal = client.add_job(&job).await.unwrap_err();
-    assert!(refusal.to_string().contains("cannot run the jobs of a group"), "{refusal}");
-    job.metadata = [(host_api::META_SERVER_SERVICE.to_owned(), "postgres-1".to_owned())].into();
-    let refusal = client.add_job(&job).await.unwrap_err();
-    assert!(refusal.to_string().contains("cannot run the database servers"), "{refusal}");
-    let owners: Vec<_> = client.owners().await.unwrap().into_values().collect();
-    assert_eq!(owners, [JobOwner { app: APP_ID.parse().ok(), ..JobOwner::default() }]);
-    tasks.stop();
+async fn the_paths_and_fields_of_0_6_0_are_served() {
+    let machine = Machine::new();
+    let host = machine.start().await;
+    for collection in ["database-jobs", "team-jobs", "timed-jobs", "v2/jobs"] {
+        let path = format!("/host/{collection}/host1-a");
+        let (status, body) = host.ask("PUT", &path, r#"{"config":{}}"#).await;
+        assert!(status == 400 && body.contains("mountspecs must be set"), "{path}: {body}");
+    }
+    let (_, health) = host.ask("GET", "/host/health", "").await;
+    assert!(health.contains(r#""isolates_teams":true"#), "{health}");
+    assert!(!host.client.health().await.unwrap().data_dir.is_empty());
+    host.stop().await;
 }
 
 #[tokio::test]

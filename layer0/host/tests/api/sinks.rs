@@ -4,8 +4,10 @@ use std::sync::{Arc, Mutex};
 
 use axum::Router;
 use axum::routing::get;
-use futures_util::StreamExt as _;
-use host_api::EventKind;
+use discoverd_api::{Event, Instance};
+use futures_util::{StreamExt as _, stream};
+use host_api::{DiscoverdConfig, EventKind};
+use kit_http::sse;
 use kit_syslog::{FrameCodec, Message, StructuredData, rfc3339};
 use kit_tasks::Tasks;
 use serde_json::json;
@@ -19,7 +21,8 @@ const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 #[derive(Clone, Debug)]
 struct Aggregator {
     taken: Arc<Mutex<Vec<Message>>>,
-    config: serde_json::Value,
+    /// The URL of a mock discoverd that lists it.
+    discoverd: String,
 }
 
 impl Aggregator {
@@ -55,8 +58,9 @@ impl Aggregator {
                 });
             }
         });
-        let config = json!({"addr": addr.to_string(), "http": format!("http://{http}")});
-        Self { taken, config }
+        let instance = Instance::new("tcp", &addr.to_string());
+        let instance = instance.with_meta("http_port", &http.port().to_string());
+        Self { taken, discoverd: discoverd(tasks, instance).await }
     }
 
     fn texts(&self) -> Vec<String> {
@@ -73,6 +77,19 @@ impl Aggregator {
         let waited = tokio::time::timeout(TIMEOUT, there).await;
         assert!(waited.is_ok(), "{:?} instead of {want:?}", self.texts());
     }
+}
+
+/// Serves a mock discoverd with one aggregator, and returns its URL.
+async fn discoverd(tasks: &Tasks, aggregator: Instance) -> String {
+    let service = "logaggregator";
+    let up = Event::about(service, discoverd_api::EventKind::Up, aggregator);
+    let watch = move || async move {
+        let events = [up, Event::current(service)].map(|event| sse::Event::json(&event));
+        sse::response(stream::iter(events).chain(stream::pending()))
+    };
+    let router = Router::new().route("/services/logaggregator", get(watch));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    format!("http://{}", kit_http::serve(tasks, listener, router).unwrap().addr())
 }
 
 /// Runs a job of the app that prints this text, and waits for its clean-up.
@@ -92,9 +109,8 @@ async fn an_aggregator_gets_every_line_once_in_spite_of_restarts() {
     let machine = Machine::new();
     let host = machine.start().await;
     print(&machine, &host, "host1-a", "before\nthe sink\n").await;
-    let info = json!({"kind": "logaggregator", "config": aggregator.config});
-    let (status, body) = host.ask("PUT", "/sinks/one", &info.to_string()).await;
-    assert_eq!(status, 200, "{body}");
+    let config = DiscoverdConfig { url: aggregator.discoverd.clone(), ..Default::default() };
+    host.client.configure_discoverd(&config).await.unwrap();
     aggregator.has(&["before", "the sink"]).await;
     print(&machine, &host, "host1-b", "second").await;
     // The job's end event comes after its lines are sent, which may arrive later.
@@ -103,7 +119,7 @@ async fn an_aggregator_gets_every_line_once_in_spite_of_restarts() {
     assert_eq!((first.app_name.as_str(), first.proc_id.as_str()), (APP, "web.host1-a"));
     assert_eq!((first.hostname.as_str(), first.msg_id.as_str()), ("host1", "ID1"));
     host.stop().await;
-    // The sink is stored, and the daemon continues after the aggregator's last line.
+    // The next daemon continues after the aggregator's last line.
     let host = machine.start().await;
     print(&machine, &host, "host1-c", "third\n").await;
     aggregator.has(&["before", "the sink", "second", "third"]).await;
@@ -114,43 +130,4 @@ async fn an_aggregator_gets_every_line_once_in_spite_of_restarts() {
     aggregator.has(&["before", "the sink", "second", "third"]).await;
     host.stop().await;
     tasks.stop();
-}
-
-#[tokio::test]
-async fn sinks_are_listed_refused_and_removed() {
-    let machine = Machine::new();
-    let host = machine.start().await;
-    let config = json!({"addr": "127.0.0.1:9"});
-    let body = json!({"id": "x", "kind": "logaggregator", "config": config}).to_string();
-    let echo =
-        r#"{"id":"x","kind":"logaggregator","config":{"addr":"127.0.0.1:9"},"host_managed":false}"#;
-    for (method, path, body, status, want) in [
-        ("PUT", "/sinks/x", body.as_str(), 200, echo),
-        ("PUT", "/sinks/x", body.as_str(), 200, echo),
-        (
-            "GET",
-            "/sinks",
-            "",
-            200,
-            r#"[{"id":"x","kind":"logaggregator","config":{"addr":"127.0.0.1:9"}}]"#,
-        ),
-        ("PUT", "/sinks/y", r#"{"kind":"odd"}"#, 400, ""),
-        ("PUT", "/sinks/y", r#"{"kind":"logaggregator","config":{}}"#, 400, ""),
-        ("DELETE", "/sinks/x", "", 200, "{}"),
-        (
-            "DELETE",
-            "/sinks/x",
-            "",
-            404,
-            r#"{"code":"object_not_found","message":"sink with that id couldn't be found","retry":false}"#,
-        ),
-        ("GET", "/sinks", "", 200, "[]"),
-    ] {
-        let (got, text) = host.ask(method, path, body).await;
-        assert_eq!(got, status, "{method} {path}: {text}");
-        if !want.is_empty() {
-            assert_eq!(text, want, "{method} {path}");
-        }
-    }
-    host.stop().await;
 }

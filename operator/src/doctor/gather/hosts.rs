@@ -137,7 +137,6 @@ async fn machine(client: &HostClient) -> Option<(Machine, DateTime<Utc>)> {
         memory: pair(health.memory),
         clock: (ahead, trip.unsigned_abs() / 2),
         members: health.members.into_iter().collect(),
-        isolates_teams: health.isolates_teams,
     };
     Some((machine, health.now.0))
 }

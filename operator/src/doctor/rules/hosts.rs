@@ -146,14 +146,18 @@ fn architectures(report: &ClusterReport) -> Option<Finding> {
     Some(finding)
 }
 
-/// A cluster that was updated from a version without the credential.
+/// A bootstrap or an update has not completed.
 fn credential(report: &ClusterReport) -> Option<Finding> {
     let is_open =
         report.responding().any(|(_, response)| response.requires_credential == Some(false));
     is_open.then(|| {
-        Finding::note("credential-not-required", "hosts accept requests without the host credential")
-            .why("anyone who takes over a host's IP address controls the other hosts; only older versions need this")
-            .next("flynn-host credential require")
+        Finding::note(
+            "credential-not-required",
+            "hosts accept requests without the host credential",
+        )
+        .why("anyone who takes over a host's IP address controls the other hosts")
+        .next("flynn-host update --no-download")
+        .or_if("if the cluster is new", "flynn-host bootstrap")
     })
 }
 

@@ -1,20 +1,15 @@
-//! Hosts, jobs and databases for which the isolation of teams does not hold, and jobs outside their app's group.
+//! Jobs and databases for which the isolation of teams does not hold, and jobs outside their app's group.
 
 use std::collections::BTreeMap;
 
 use controller_api::ExposedDatabase;
-use host_api::DEFAULT_TEAM;
 
 use crate::doctor::finding::Finding;
-use crate::doctor::report::{ClusterReport, HostReport, HostResponse, JobReport, JobState};
+use crate::doctor::report::{ClusterReport, HostResponse, JobReport, JobState};
 
 pub(super) fn findings(report: &ClusterReport) -> Vec<Finding> {
-    let has_teams = report.platform.teams.values().any(|team| team != DEFAULT_TEAM);
-    let hosts = report.responding();
-    let mut all: Vec<_> = hosts.filter_map(|(host, it)| old_daemon(host, it, has_teams)).collect();
-    all.extend(wrong_team(report));
+    let mut all = wrong_team(report);
     all.extend(wrong_group(report));
-    all.extend(privileged_servers(report));
     all.extend(report.platform.exposed_databases.iter().flat_map(exposed_database));
     all
 }
@@ -24,25 +19,7 @@ fn active(response: &HostResponse) -> impl Iterator<Item = (&JobReport, &str)> {
     jobs.filter_map(|job| Some((job, job.team.as_deref()?)))
 }
 
-/// Such a daemon gets no job of a team, but keeps those that it had before a rollback.
-fn old_daemon(host: &HostReport, response: &HostResponse, has_teams: bool) -> Option<Finding> {
-    if response.machine.as_ref()?.isolates_teams {
-        return None;
-    }
-    let found = if active(response).any(|(_, team)| team != DEFAULT_TEAM) {
-        Finding::critical("team-jobs-exposed", "runs jobs of teams, but cannot isolate them")
-            .why("they and all jobs of the team default can connect to each other")
-    } else if has_teams {
-        Finding::warning("host-without-teams", "runs a version that cannot isolate teams").why(
-            "it gets no jobs of teams other than default, and those cannot reach its databases",
-        )
-    } else {
-        return None;
-    };
-    Some(found.on(host.name()).next_on(host.name(), "flynn-host update --file PACKAGE"))
-}
-
-/// Jobs that started before their app was moved, or that an older scheduler started.
+/// Jobs that started before their app was moved.
 fn wrong_team(report: &ClusterReport) -> Vec<Finding> {
     let jobs = report.responding().flat_map(|(_, response)| active(response));
     let wrong = jobs.filter_map(|(job, team)| {
@@ -59,27 +36,7 @@ fn wrong_team(report: &ClusterReport) -> Vec<Finding> {
     wrong.collect::<BTreeMap<_, _>>().into_iter().map(finding).collect()
 }
 
-/// An older scheduler starts the jobs of a team's database server as system jobs.
-fn privileged_servers(report: &ClusterReport) -> Vec<Finding> {
-    let jobs = report.responding().flat_map(|(_, response)| &response.jobs);
-    let privileged = jobs.filter(|job| {
-        job.state == JobState::Active
-            && job.team.is_none()
-            && report.platform.team_servers.contains_key(&job.app)
-    });
-    let finding = |job: &JobReport| {
-        let (app, id) = (&job.app, &job.id);
-        Finding::critical(
-            "database-server-privileged",
-            format!("database server {app} has a system job"),
-        )
-        .why("an older scheduler started it, and code that runs in it can control the cluster")
-        .next(format!("flynn -a {app} kill {id}"))
-    };
-    privileged.map(finding).collect()
-}
-
-/// Jobs that started before their app joined or left a group, or that an older scheduler started.
+/// Jobs that started before their app joined or left a group.
 fn wrong_group(report: &ClusterReport) -> Vec<Finding> {
     let jobs = report.responding().flat_map(|(_, response)| active(response));
     let wrong = jobs.filter_map(|(job, _)| {

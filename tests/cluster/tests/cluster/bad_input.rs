@@ -76,13 +76,8 @@ const HOST: Surface = Surface {
         ("GET", "/host/layers/*"),
         ("GET", "/host/images/*"),
         ("POST", "/attach"),
-        ("POST", "/storage/providers"),
         ("POST", "/storage/providers/*/volumes"),
         ("GET DELETE", "/storage/volumes/*"),
-        ("PUT", "/storage/volumes/*/snapshot"),
-        ("POST", "/storage/volumes/*/pull_snapshot"),
-        ("GET", "/storage/volumes/*/send"),
-        ("PUT DELETE", "/sinks/*"),
     ],
 };
 

@@ -101,7 +101,6 @@ pub enum Order {
         urls: String,
     },
     /// Ignore health checks for this long from now on, because the job is being paused, and then thaw the job.
-    /// Supervisors of version 0.4.0 close the connection instead.
     SuspendChecks { duration: Duration },
     /// The answer to a [`Notice::HttpsCheck`].
     HttpsResult {

@@ -24,7 +24,7 @@ const OVERHEAD: u32 = 80;
 const VXLAN_OVERHEAD: u32 = 50;
 /// Jumbo frames. Only loopback has a larger MTU.
 const MAX_LINK_MTU: u32 = 9000;
-/// Not a part of `network.json`, from which an older version would drop it.
+/// Not a part of `network.json`, because it has the private key.
 const FILE: &str = "wireguard.json";
 
 /// The settings of this host's WireGuard device.

@@ -66,7 +66,7 @@ async fn check_confinement(world: World, backend: OverlayBackend) {
         assert_eq!(check("router", router, own.ip, &[80], true), Vec::<String>::new());
     }
 
-    // An older daemon keeps the jobs and drops the field that it does not know.
+    // The stored state lacks the confinement of adopted jobs.
     drop(network);
     let file = world.config().data_dir.join("network.json");
     let stored = std::fs::read_to_string(&file).unwrap();

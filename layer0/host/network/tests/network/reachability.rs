@@ -174,8 +174,6 @@ fn database_servers_reach_discoverd_but_no_other_guarded_port() {
         let network = world.network().await;
         let request = JobRequest::new(job("new"), Partition::System);
         let new = network.attach_job(JobRequest { database: true, ..request }).await.unwrap();
-        let adopted = attach(&network, "adopted", Partition::System).await;
-        network.restrict_database(&job("adopted")).await.unwrap();
         let system = attach(&network, "system", Partition::System).await;
         let ports = [1111, 1113, 5000, 5002];
         ports.into_iter().for_each(|port| serve(HOST, port));
@@ -183,17 +181,15 @@ fn database_servers_reach_discoverd_but_no_other_guarded_port() {
         serve_inside(&world.outside(), STRANGER, &[1113, 5000]);
         serve_inside(&system.netns, system.ip, &[5432]);
         let mut wrong = Vec::new();
-        for (name, job) in [("new", new), ("adopted", adopted)] {
-            let from = From(Some(job.netns), None);
-            for host in [HOST, PEER] {
-                wrong.extend(check(name, &from, host, &[1111], true));
-                wrong.extend(check(name, &from, host, &[1113, 5000, 5002], false));
-            }
-            wrong.extend(check(name, &from, STRANGER, &[1113], false));
-            // Object storage for backups may use any other port.
-            wrong.extend(check(name, &from, STRANGER, &[5000], true));
-            wrong.extend(check(name, &from, system.ip, &[5432], true));
+        let from = From(Some(new.netns), None);
+        for host in [HOST, PEER] {
+            wrong.extend(check("database", &from, host, &[1111], true));
+            wrong.extend(check("database", &from, host, &[1113, 5000, 5002], false));
         }
+        wrong.extend(check("database", &from, STRANGER, &[1113], false));
+        // Object storage for backups may use any other port.
+        wrong.extend(check("database", &from, STRANGER, &[5000], true));
+        wrong.extend(check("database", &from, system.ip, &[5432], true));
         for host in [HOST, PEER] {
             let from = From(Some(system.netns.clone()), None);
             wrong.extend(check("system", &from, host, &ports, true));

@@ -88,19 +88,6 @@ async fn isolated_on_one_host(world: World) {
     let network = world.network().await;
     expect(cases);
 
-    // An older daemon keeps the jobs and drops the field that it does not know.
-    drop(network);
-    let file = world.config().data_dir.join("network.json");
-    let stored = std::fs::read_to_string(&file).unwrap();
-    std::fs::write(&file, stored.replace("\"team\"", "\"unknown\"")).unwrap();
-    let network = world.network().await;
-    expect(&[("shop", &shop, blog.ip, &PORTS, true)]);
-    for (name, team) in [("z-blog", "blog"), ("shop", "shop"), ("till", "shop"), ("build", "shop")]
-    {
-        network.restore_owner(&job(name), owner(team)).await.unwrap();
-    }
-    expect(cases);
-
     for name in ["z-blog", "shop", "till", "build"] {
         assert!(network.needs_remote_owners().await);
         network.detach_job(&job(name)).await.unwrap();

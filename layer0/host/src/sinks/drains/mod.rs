@@ -27,7 +27,6 @@ use crate::store::{Change, DRAIN_CURSORS, DRAINS, Store, StoreError};
 
 use cursor::Cursor;
 use state::{Saved, State};
-pub(crate) use syslog::check;
 
 /// The only key of the table `DRAINS`.
 const SET_KEY: &str = "set";
@@ -106,24 +105,14 @@ impl Drains {
         Ok(drains)
     }
 
-    /// The drains that this host has now.
-    pub(crate) async fn list(&self) -> Vec<Drain> {
-        self.set.lock().await.drains.clone()
-    }
-
-    /// Changes the set of drains, and returns whether it differs. A drain that keeps its ID keeps its cursor.
-    /// Of several drains with one ID, the first counts.
-    pub(crate) async fn change(
-        &self,
-        change: impl FnOnce(&mut DrainSet),
-    ) -> Result<bool, StoreError> {
+    /// Replaces the set of drains. A drain that keeps its ID keeps its cursor. Of several drains with one ID, the first
+    /// counts.
+    pub(crate) async fn replace(&self, mut set: DrainSet) -> Result<(), StoreError> {
         let mut current = self.set.lock().await;
-        let mut set = current.clone();
-        change(&mut set);
         set.drains.sort_by(|a, b| a.id.cmp(&b.id));
         set.drains.dedup_by(|a, b| a.id == b.id);
         if set == *current {
-            return Ok(false);
+            return Ok(());
         }
         let ids = |set: &DrainSet| -> BTreeSet<String> {
             set.drains.iter().map(|drain| drain.id.clone()).collect()
@@ -145,7 +134,7 @@ impl Drains {
         self.context.store.write(changes).await?;
         self.apply(&set, cursors);
         *current = set;
-        Ok(true)
+        Ok(())
     }
 
     /// The status of the drains that had lines on this host. Blocks while it reads log files.

@@ -19,7 +19,7 @@ pub(super) struct State {
     progress: Mutex<Progress>,
 }
 
-/// What a drain keeps across restarts of the daemon. An older daemon reads it as a [`Cursor`].
+/// What a drain keeps across restarts of the daemon.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Saved {

@@ -31,7 +31,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_RECEIVED: usize = 64 << 10;
 
 /// Checks a syslog drain's URL and template.
-pub(crate) fn check(drain: &Drain) -> Result<Url, SendError> {
+fn check(drain: &Drain) -> Result<Url, SendError> {
     if let Some(options) = &drain.sink {
         options.template.parse::<PrefixTemplate>()?;
     }

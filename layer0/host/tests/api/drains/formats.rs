@@ -84,7 +84,6 @@ async fn every_format_carries_the_line_of_a_job_that_has_exited() {
 async fn cluster_sinks_have_the_format_of_the_original() {
     let machine = Machine::new();
     let host = machine.start().await;
-    set_drains(&host, Vec::new()).await;
     print(&machine, &host, "host1-a", "before the sinks\n").await;
     let acceptor = tls().0;
     let cases = [
@@ -99,13 +98,14 @@ async fn cluster_sinks_have_the_format_of_the_original() {
         ),
     ];
     let mut listeners = Vec::new();
+    let mut sinks = Vec::new();
     for (index, (config, _)) in cases.iter().enumerate() {
         let (port, mut config) = (Port::reserve(), config.clone());
         config["url"] = json!(port.url(if index == 2 { "syslog+tls" } else { "syslog" }));
         listeners.push(port.listen().await);
-        let body = json!({"kind": "syslog", "config": config}).to_string();
-        assert_eq!(host.ask("PUT", &format!("/sinks/{index}"), &body).await.0, 200);
+        sinks.push(Drain::from_sink(&index.to_string(), &config).unwrap());
     }
+    set_drains(&host, sinks).await;
     print(&machine, &host, "host1-b", "hello\n").await;
     for (index, (listener, (_, want))) in listeners.iter().zip(cases).enumerate() {
         let mut stream = listener.accept().await.unwrap().0;
@@ -117,17 +117,5 @@ async fn cluster_sinks_have_the_format_of_the_original() {
         let time = got.split(' ').find(|word| word.ends_with('Z')).unwrap();
         assert_eq!(got.replace(time, "TIME").replace(APP, "APP"), want);
     }
-    for config in [
-        json!({"url": "http://localhost"}),
-        json!({"url": "syslog://localhost", "template": "{{.Config}}"}),
-        json!({"url": "syslog://localhost", "format": "odd"}),
-    ] {
-        let body = json!({"kind": "syslog", "config": config}).to_string();
-        assert_eq!(host.ask("PUT", "/sinks/bad", &body).await.0, 400, "{config}");
-    }
-    host.client.remove_sink("1").await.unwrap();
-    let sinks = host.client.sinks().await.unwrap();
-    let listed: Vec<_> = sinks.iter().map(|sink| (sink.id.as_str(), sink.kind.as_str())).collect();
-    assert_eq!(listed, [("0", "syslog"), ("2", "syslog")]);
     host.stop().await;
 }

@@ -256,7 +256,7 @@ async fn a_pending_restart_keeps_its_volume_from_other_formation_jobs() {
     start(&host, &job).await;
     let reserved = reserved_memory(&host).await;
     let next = kill(&host, &job.id).await.successor.unwrap();
-    // As a scheduler of 0.5.0 sends it.
+    // A job that starts without a policy.
     let second = Job { id: "host1-second".parse().unwrap(), restart: None, ..job.clone() };
     let refusal = host.client.add_job(&second).await.unwrap_err();
     assert!(refusal.to_string().contains("volumes in use"), "{refusal}");

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use host_api::{EventKind, HostClient, Job, VolumeBinding, VolumeCopy, VolumeInfo};
+use host_api::{EventKind, Job, VolumeBinding, VolumeCopy, VolumeInfo};
 use kit_http::{ClientError, ErrorCode};
 
 use crate::mock_host::{Machine, Running, TIMEOUT, kinds_until};
@@ -239,20 +239,4 @@ async fn a_copy_continues_when_its_source_is_back() {
     assert_no_files(&two);
     source.stop().await;
     target.stop().await;
-}
-
-#[tokio::test]
-async fn an_older_daemon_is_named_as_the_cause() {
-    let (machine, tasks) = (Machine::new(), kit_tasks::Tasks::root("older"));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let routes = axum::Router::new().route("/host/status", axum::routing::get(async || "{}"));
-    kit_http::serve(&tasks, listener, kit_http::finish(routes)).unwrap();
-    let update = "run `flynn-host update`";
-    let older = HostClient::new(&url).unwrap();
-    assert_refused(older.volume_moves().await, ErrorCode::PreconditionFailed, update);
-    let target = machine.start().await;
-    assert_refused(copy(&url, &target, false).await, ErrorCode::Conflict, update);
-    target.stop().await;
-    tasks.stop();
 }

@@ -80,7 +80,7 @@ fn hosts_of_different_architectures() {
 
 #[test]
 fn hosts_that_accept_calls_without_the_credential() {
-    let expected = "note credential-not-required flynn-host credential require";
+    let expected = "note credential-not-required flynn-host update --no-download";
     let set = |required| move |response: &mut HostResponse| response.requires_credential = required;
     check(3, |report| each_host(report, set(Some(false))), expected);
     check(3, |report| each_host(report, set(None)), "");

@@ -194,7 +194,6 @@ fn healthy_host(n: u8, all: &BTreeSet<Ipv4Addr>) -> HostReport {
         memory: (4 * GIB, 8 * GIB),
         clock: (3, 5),
         members: all.iter().copied().filter(|other| *other != ip(n)).collect(),
-        isolates_teams: true,
     };
     let response = HostResponse {
         version: "1".to_owned(),

@@ -1,6 +1,6 @@
 //! The rules for the isolation of teams.
 
-use super::{ClusterReport, JobReport, check, job, machine};
+use super::{ClusterReport, JobReport, check, job};
 
 /// The app `shop` belongs to `retail`, and has two jobs in `team` on host2.
 fn shop_runs_in(report: &mut ClusterReport, team: &str) {
@@ -10,19 +10,10 @@ fn shop_runs_in(report: &mut ClusterReport, team: &str) {
 }
 
 #[test]
-fn old_daemons_and_jobs_in_the_wrong_team() {
+fn jobs_in_the_wrong_team() {
     check(3, |report| shop_runs_in(report, "retail"), "");
-    check(3, |report| machine(report, 1).isolates_teams = false, "");
     let moved = |report: &mut ClusterReport| shop_runs_in(report, "default");
     check(3, moved, "warning job-wrong-team flynn -a shop restart");
-    let rolled_back = |report: &mut ClusterReport| {
-        shop_runs_in(report, "retail");
-        (1..3).for_each(|at| machine(report, at).isolates_teams = false);
-    };
-    let expected = "
-        critical host2 team-jobs-exposed on host2: flynn-host update --file PACKAGE
-        warning host3 host-without-teams on host3: flynn-host update --file PACKAGE";
-    check(3, rolled_back, expected);
 }
 
 #[test]
@@ -36,19 +27,6 @@ fn jobs_in_the_wrong_group() {
             report.platform.groups.insert("shop".to_owned(), of_app.to_owned());
             let jobs = report.hosts[1].response.as_mut().unwrap().jobs.iter_mut();
             jobs.for_each(|job| job.group = of_job.map(str::to_owned));
-        };
-        check(3, change, expected);
-    }
-}
-
-#[test]
-fn a_teams_database_server_with_a_system_job() {
-    let critical = "critical database-server-privileged flynn -a db kill host2-db";
-    for (team, expected) in [(Some("database.1"), ""), (None, critical)] {
-        let change = |report: &mut ClusterReport| {
-            report.platform.team_servers.insert("db".to_owned(), false);
-            let job = JobReport { team: team.map(str::to_owned), ..job("host2", "db", "postgres") };
-            report.hosts[1].response.as_mut().unwrap().jobs.push(job);
         };
         check(3, change, expected);
     }
