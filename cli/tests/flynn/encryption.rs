@@ -64,9 +64,11 @@ async fn encryption_keys_reach_every_host_before_they_are_used() {
     eventually("the first host has the keys again", async || has_keys(&cluster.host)).await;
 
     let before = cluster.api().encryption().await.unwrap().master_keys;
-    let old = fixture::serve(&cluster.tasks, axum::Router::new()).await.to_string();
-    cluster.discoverd.register("flynn-host", Instance::new("http", &old).with_meta("id", "old"));
+    let broken = fixture::serve(&cluster.tasks, axum::Router::new()).await.to_string();
+    cluster
+        .discoverd
+        .register("flynn-host", Instance::new("http", &broken).with_meta("id", "broken"));
     let output = user.flynn("cluster encryption rotate --detach").await;
-    assert!(output.status == 1 && output.err.contains("host old is too old"), "{output:?}");
+    assert!(output.status == 1 && output.err.contains("host broken: "), "{output:?}");
     assert_eq!(cluster.api().encryption().await.unwrap().master_keys, before);
 }

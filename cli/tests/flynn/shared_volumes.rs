@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use kit_http::{ApiError, ClientError};
 use serde_json::{Value, json};
 
-use crate::demo::{Demo, release, text, uuid};
+use crate::demo::{Demo, release, text};
 
 /// Lets the host create volumes of up to 1 GB, and returns their IDs.
 fn serve_volumes(demo: &Demo) -> Arc<Mutex<Vec<String>>> {
@@ -209,20 +209,15 @@ async fn an_existing_volume_becomes_shared_with_its_data() {
     };
     assert_eq!([claimed("web").await, claimed("worker").await], [id.as_str(); 2]);
 
-    // An older client drops the name, and an older scheduler would create a volume for the job.
+    // A request that omits the name keeps the shared volume.
     let mut edited = demo.release("demo").await;
-    let stored = edited["id"].take();
+    edited["id"].take();
     edited["processes"]["worker"]["volumes"] = json!([{"path": "/data"}]);
     let posted = demo.post("/releases", &edited.to_string()).await.ok();
     assert_eq!(
         posted["processes"]["worker"]["volumes"],
         json!([{"path": "/data", "name": "data"}])
     );
-    let own = json!({
-        "id": uuid(2), "host_id": "host0", "type": "data", "state": "created", "app": demo.id,
-        "release": stored, "job_type": "worker", "path": "/data",
-    });
-    assert_eq!(demo.put("/volumes/any", &own.to_string()).await.status, 409);
 
     demo.put("/apps/demo/release", &json!({"id": demo.first}).to_string()).await.ok();
     assert_eq!(claimed("web").await, id, "a release without the name gets the same data");

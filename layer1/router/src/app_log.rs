@@ -2,7 +2,6 @@
 //! batches to the router's host, whose files feed searches, drains and log aggregators. Requests never wait for that:
 //! lines that do not fit into the queue are dropped, and a line reports their number.
 
-mod aggregators;
 mod queue;
 
 use std::sync::Arc;
@@ -16,9 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use self::aggregators::Aggregators;
 use self::queue::Queue;
-use crate::source::BackendSource;
 
 /// How long lines are collected for a batch.
 const INTERVAL: Duration = Duration::from_millis(100);
@@ -49,24 +46,13 @@ impl AppLog {
         }
     }
 
-    /// Sends lines until it is dropped. `job` is the ID of the router's job.
-    pub(crate) async fn send(
-        self,
-        host: Option<Client>,
-        source: Arc<dyn BackendSource>,
-        job: String,
-    ) {
-        let mut aggregators = Aggregators::new(source, &job);
+    /// Sends lines until it is dropped.
+    pub(crate) async fn send(self, host: Client) {
         loop {
             self.0.is_filled.notified().await;
             sleep(INTERVAL).await;
             let batch = std::mem::take(&mut *self.0.queue.lock());
-            let lines = batch.lines();
-            let is_sent = match send_to_host(host.as_ref(), &lines).await {
-                Some(is_sent) => is_sent,
-                None => aggregators.send(&lines).await,
-            };
-            if !is_sent {
+            if !send_to_host(&host, &batch.lines()).await {
                 self.0.queue.lock().count_as_dropped(batch);
                 self.0.is_filled.notify_one();
                 sleep(RETRY_PAUSE).await;
@@ -75,21 +61,19 @@ impl AppLog {
     }
 }
 
-/// Whether the host confirmed the lines; `None` if it has no such endpoint. Only a request that certainly did not
-/// arrive is repeated, so that no line is written twice.
-async fn send_to_host(host: Option<&Client>, lines: &[PlatformLine]) -> Option<bool> {
-    let host = host?;
+/// Whether the host confirmed the lines. Only a request that certainly did not arrive is repeated, so that no line is
+/// written twice.
+async fn send_to_host(host: &Client, lines: &[PlatformLine]) -> bool {
     loop {
         let Ok(request) = Request::new(Method::POST, "/host/logs").json(lines) else {
-            return Some(false);
+            return false;
         };
         match host.call::<Ignored>(request.timeout(HOST_TIMEOUT)).await {
-            Ok(_) => return Some(true),
+            Ok(_) => return true,
             Err(error) if error.is_connect() => sleep(RETRY_PAUSE).await,
-            Err(error) if error.is_not_found() => return None,
             Err(error) => {
                 tracing::debug!(%error, "cannot send log lines to the host");
-                return Some(false);
+                return false;
             }
         }
     }

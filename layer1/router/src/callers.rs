@@ -29,8 +29,7 @@ pub(crate) fn guard(api: Router, host: Option<Client>) -> Router {
 
 struct Callers {
     host: Client,
-    /// The host's last response, used while it is unavailable. Hosts of older versions never
-    /// respond with a list, and then only the firewall applies.
+    /// The host's last response, used while it is unavailable. Before the first one, only the firewall applies.
     last: Mutex<Option<AllowedCallers>>,
 }
 

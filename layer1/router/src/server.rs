@@ -42,8 +42,6 @@ pub struct Deps {
     /// The registration in discoverd, if any.
     pub registration: Option<Registration>,
     pub clock: Arc<dyn Clock>,
-    /// The id of the router's job, for lines in the logs of apps.
-    pub job: String,
     /// The API of the router's host, which lists who may call the router's API and stores log lines.
     pub host: Option<kit_http::Client>,
 }
@@ -51,8 +49,8 @@ pub struct Deps {
 impl Deps {
     /// These sources, with the system clock and without registration.
     pub fn new(routes: Arc<dyn RouteSource>, backends: Arc<dyn BackendSource>) -> Self {
-        let (clock, job) = (Arc::new(SystemClock::start()), "router".to_owned());
-        Self { routes, backends, registration: None, clock, job, host: None }
+        let clock = Arc::new(SystemClock::start());
+        Self { routes, backends, registration: None, clock, host: None }
     }
 }
 
@@ -82,7 +80,7 @@ impl Deps {
         let deps = Self::new(Arc::new(routes), Arc::new(backends));
         let host = env(host_api::HOST_API_VARIABLE).map(|url| callers::host_client(&url));
         let host = host.transpose().map_err(FromEnvError::Host)?;
-        Ok(Self { registration, host, job: env("FLYNN_JOB_ID").unwrap_or(deps.job), ..deps })
+        Ok(Self { registration, host, ..deps })
     }
 }
 
@@ -201,8 +199,9 @@ pub async fn start(config: Config, deps: Deps, tasks: &Tasks) -> Result<Running,
     node.spawn("core", core.run(events, node.clone()));
     node.spawn_until_stop("routes", follow_routes(deps.routes.clone(), event_sender));
     node.spawn_until_stop("outages", outage::keep_checking(demand.clone(), deps.routes.clone()));
-    let (host, job) = (deps.host.clone(), deps.job.clone());
-    node.spawn_until_stop("app-log", shared.app_log.clone().send(host, deps.backends.clone(), job));
+    if let Some(host) = deps.host.clone() {
+        node.spawn_until_stop("app-log", shared.app_log.clone().send(host));
+    }
     let health = shared.health.clone().refresh(deps.host.clone(), status_report.clone());
     node.spawn_until_stop("health", health);
     let saver = save(disk.clone(), "routes", routes_state, |d, r| d.save_routes(r), node.clone());

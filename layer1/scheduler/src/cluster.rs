@@ -76,19 +76,6 @@ pub(crate) struct HostReport {
     pub(crate) jobs: Vec<ActiveJob>,
 }
 
-/// Complete lists in the form of changes, for a controller without cursors.
-pub(crate) fn complete_changes(
-    formations: Vec<ExpandedFormation>,
-    jobs: Vec<Job>,
-    volumes: Vec<Volume>,
-) -> Vec<SchedulerChange> {
-    let mut changes = vec![SchedulerChange::Scope(controller_api::ChangeScope::default())];
-    changes.extend(formations.into_iter().map(Box::new).map(SchedulerChange::Formation));
-    changes.extend(jobs.into_iter().map(Box::new).map(SchedulerChange::Job));
-    changes.extend(volumes.into_iter().map(Box::new).map(SchedulerChange::Volume));
-    changes
-}
-
 /// The requests of jobs, over all routers.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Traffic {
@@ -151,9 +138,9 @@ pub(crate) trait Cluster: Send + Sync + 'static {
     ) -> impl Future<Output = Result<Lookup, Unavailable>> + Send;
     /// Whether the controller has an app.
     fn has_app(&self, app: &AppId) -> impl Future<Output = Result<bool, Unavailable>> + Send;
-    /// Records a job's state in the controller. Returns the job's name, which is empty with an older controller.
+    /// Records a job's state in the controller. Returns the job's name.
     fn record(&self, job: &Job) -> impl Future<Output = Result<String, Unavailable>> + Send;
-    /// Stores all of these records in order, or none. An older controller stores none.
+    /// Stores all of these records in order, or none.
     fn record_all(&self, jobs: &[Job]) -> impl Future<Output = Result<(), Unavailable>> + Send;
     fn record_volume(
         &self,
@@ -212,12 +199,11 @@ pub(crate) trait Cluster: Send + Sync + 'static {
         drain: DrainTimeouts,
     ) -> impl Future<Output = Result<(), Unavailable>> + Send;
     /// Tells a host that this scheduler restarts unhealthy jobs, and gives it its restart token or takes it away.
-    /// Returns whether the host supports restart policies.
     fn heartbeat(
         &self,
         host: &HostInfo,
         token: Option<&str>,
-    ) -> impl Future<Output = Result<bool, Unavailable>> + Send;
+    ) -> impl Future<Output = Result<(), Unavailable>> + Send;
     /// Sets or removes a job's restart policy. Returns false if the host will never restart the job.
     fn set_restart_policy(
         &self,

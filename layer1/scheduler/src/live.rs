@@ -18,7 +18,7 @@ use placement::{FormationKey, Reservation};
 
 use crate::cluster::{
     Cluster, DrainTimeouts, DurableState, HostInfo, Lookup, NotAdded, SavedHost, SavedOrder,
-    Traffic, Unavailable, VolumeCreation, complete_changes,
+    Traffic, Unavailable, VolumeCreation,
 };
 use crate::routers::Routers;
 
@@ -48,19 +48,10 @@ pub(crate) struct Live {
     pub(crate) tasks: Tasks,
     routers: Routers,
     hosts: Mutex<BTreeMap<String, HostClient>>,
-    token: Mutex<FencingToken>,
+    /// The fencing token, from when this scheduler gets one until another scheduler gets a later one.
+    token: Mutex<Option<SchedulerTurn>>,
     /// The jobs that are being stopped, and how long open requests may delay that.
     stopping: Arc<Mutex<BTreeMap<JobId, DrainTimeouts>>>,
-}
-
-/// Whether this scheduler's records are accepted by the controller.
-#[derive(Clone, Copy, Debug, Default)]
-enum FencingToken {
-    /// No token yet, or another scheduler has a later one.
-    #[default]
-    Outdated,
-    /// The latest token; `None` with a controller that does not support them.
-    Current(Option<SchedulerTurn>),
 }
 
 /// The JSON format of the saved state.
@@ -81,19 +72,8 @@ impl Live {
         Self { controller, discoverd, tasks, routers, hosts, token, stopping }
     }
 
-    fn set_token(&self, token: FencingToken) {
-        *self.token.lock() = token;
-    }
-
-    fn token(&self) -> FencingToken {
-        *self.token.lock()
-    }
-
-    fn current_token(&self) -> Result<Option<SchedulerTurn>, Unavailable> {
-        match self.token() {
-            FencingToken::Current(token) => Ok(token),
-            FencingToken::Outdated => Err(superseded()),
-        }
+    fn current_token(&self) -> Result<SchedulerTurn, Unavailable> {
+        self.token.lock().ok_or_else(superseded)
     }
 
     /// Gives up the token if it is the reason why a record was refused.
@@ -101,7 +81,7 @@ impl Live {
         if error.api_code() != Some(ErrorCode::PreconditionFailed) {
             return unavailable(error);
         }
-        self.set_token(FencingToken::Outdated);
+        *self.token.lock() = None;
         superseded()
     }
 
@@ -121,16 +101,11 @@ impl Live {
 
 impl Cluster for Live {
     async fn acquire_token(&self) -> Result<bool, Unavailable> {
-        if let FencingToken::Current(_) = self.token() {
+        if self.current_token().is_ok() {
             return Ok(false);
         }
-        let token = match self.controller.next_scheduler_turn().await {
-            Ok(token) => Some(token),
-            // During an update the scheduler may be newer than the controller.
-            Err(error) if is_missing(&error) => None,
-            Err(error) => return Err(unavailable(error)),
-        };
-        self.set_token(FencingToken::Current(token));
+        let token = self.controller.next_scheduler_turn().await.map_err(unavailable)?;
+        *self.token.lock() = Some(token);
         Ok(true)
     }
 
@@ -139,15 +114,7 @@ impl Cluster for Live {
     }
 
     async fn changes(&self, since: &str, all: bool) -> Result<Vec<SchedulerChange>, Unavailable> {
-        match self.controller.scheduler_changes(since, all).await {
-            Err(error) if is_missing(&error) => {}
-            changes => return changes.map_err(unavailable),
-        }
-        let jobs = self.controller.active_jobs().await.map_err(unavailable)?;
-        let formations = self.controller.resolved_formations().await.map_err(unavailable)?;
-        // A restore replaces volumes in the transaction that starts their jobs, so they are read after the formations.
-        let volumes = self.controller.volumes().await.map_err(unavailable)?;
-        Ok(complete_changes(formations, jobs, volumes))
+        self.controller.scheduler_changes(since, all).await.map_err(unavailable)
     }
 
     async fn formation(&self, key: &FormationKey) -> Result<Lookup, Unavailable> {
@@ -173,9 +140,7 @@ impl Cluster for Live {
     }
 
     async fn record_all(&self, jobs: &[Job]) -> Result<(), Unavailable> {
-        let too_old = || Unavailable("the controller does not support batches".to_owned());
-        let token = self.current_token()?.ok_or_else(too_old)?;
-        let recorded = self.controller.put_jobs_in_turn(jobs, token).await;
+        let recorded = self.controller.put_jobs_in_turn(jobs, self.current_token()?).await;
         recorded.map(drop).map_err(|error| self.note_refusal(error))
     }
 
@@ -316,16 +281,14 @@ impl Cluster for Live {
         Ok(())
     }
 
-    async fn heartbeat(&self, host: &HostInfo, token: Option<&str>) -> Result<bool, Unavailable> {
+    async fn heartbeat(&self, host: &HostInfo, token: Option<&str>) -> Result<(), Unavailable> {
         let token = token.map(|value| host_api::RestartToken {
             service: SERVICE.to_owned(),
             key: format!("/restart_tokens/{}", host.id),
             value: value.to_owned(),
         });
-        match self.host(host)?.scheduler_heartbeat(&host_api::SchedulerHeartbeat { token }).await {
-            Err(error) if is_missing(&error) => Ok(false),
-            sent => sent.map(|()| true).map_err(unavailable),
-        }
+        let heartbeat = host_api::SchedulerHeartbeat { token };
+        self.host(host)?.scheduler_heartbeat(&heartbeat).await.map_err(unavailable)
     }
 
     async fn set_restart_policy(
@@ -405,13 +368,7 @@ pub(crate) async fn host_changes(
     if status.id != *id {
         return Err(Unavailable(format!("the host at its address has the ID {}", status.id)));
     }
-    let changes = match client.changed_jobs(since).await {
-        Err(error) if is_missing(&error) => {
-            let jobs = client.jobs().await.map_err(unavailable)?.into_values().collect();
-            ChangedJobs { is_complete: true, jobs, ..ChangedJobs::default() }
-        }
-        changes => changes.map_err(unavailable)?,
-    };
+    let changes = client.changed_jobs(since).await.map_err(unavailable)?;
     let capacity = status.resources.map_or(UNKNOWN_CAPACITY, |resources| Reservation {
         memory: Bytes(resources.memory.total),
         cpu: Millicpu(resources.cpu.total),

@@ -89,7 +89,7 @@ impl Routers {
         tokio::time::timeout(at_most, busy.wait_for(is_free)).await.is_ok()
     }
 
-    /// The requests of jobs, without those of routers that do not respond or are older than 0.5.0.
+    /// The requests of jobs, without those of routers that do not respond.
     pub(crate) async fn traffic(&self) -> Traffic {
         let addrs: Vec<String> = self.busy.borrow().keys().cloned().collect();
         let loads = futures_util::future::join_all(addrs.into_iter().map(read_load)).await;
@@ -178,13 +178,11 @@ async fn read_load(addr: String) -> Option<Vec<JobLoad>> {
         Ok(client) => client.get_json("/load").await,
         Err(error) => Err(error),
     };
-    match loads {
-        Ok(loads) => Some(loads),
-        Err(error) => {
-            tracing::debug!(router = %addr, %error, "cannot read the load of jobs");
-            error.is_not_found().then(Vec::new)
-        }
-    }
+    loads
+        .inspect_err(
+            |error| tracing::debug!(router = %addr, %error, "cannot read the load of jobs"),
+        )
+        .ok()
 }
 
 fn add_up(loads: impl IntoIterator<Item = JobLoad>) -> BTreeMap<JobId, Activity> {

@@ -76,9 +76,8 @@ async fn never_more_than_wanted(seed: u64) {
         let mut world = cluster.world();
         (world.faults, world.stops_slowly, world.scale_changes) =
             (seed % 15, seed % 2 == 1, seed % 3 == 1);
-        world.feeds.is_legacy = seed % 5 == 4;
         for host in world.hosts.values_mut().take(seed as usize % 4) {
-            host.daemon.is_legacy = true;
+            host.daemon.no_resurrect = true;
         }
     }
     for _ in 0..6 {

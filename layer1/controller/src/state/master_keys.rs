@@ -61,9 +61,6 @@ async fn call<T>(
     let id = &host.id;
     match timeout(limit, request).await {
         Ok(Ok(response)) => Ok(response),
-        Ok(Err(error)) if error.is_not_found() => {
-            Err(format!("host {id} is too old to store master keys: run `flynn-host update`"))
-        }
         Ok(Err(error)) => Err(format!("host {id}: {error}")),
         Err(_) => Err(format!("host {id} is not responding")),
     }

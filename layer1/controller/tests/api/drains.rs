@@ -14,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::support::{DEADLINE, Server, serve};
 
-/// A controller with the hosts `one` and `two`, the host `old` without drains, and `full`, which rejects them.
+/// A controller with the hosts `one` and `two`, the host `silent`, which does not respond, and `full`, which rejects them.
 struct Cluster {
     server: Server,
     /// What `one` and `two` received last.
@@ -48,11 +48,14 @@ impl Cluster {
         let [(one, first), (two, second)] = [(); 2].map(|()| watch::channel(DrainSet::default()));
         let reject = async |_: axum::body::Bytes| ApiError::conflict("the disk is full");
         let full = Router::new().route("/host/drains", get(async || "[]").put(reject));
-        let old = Router::new().route("/ping", get(async || ()));
+        let silent = Router::new().route("/ping", get(async || ()));
         let mut instances = Vec::new();
-        for (name, router) in
-            [("one", host("one", one)), ("two", host("two", two)), ("old", old), ("full", full)]
-        {
+        for (name, router) in [
+            ("one", host("one", one)),
+            ("two", host("two", two)),
+            ("silent", silent),
+            ("full", full),
+        ] {
             let addr = serve(&tasks, router).await.to_string();
             let id = discoverd_api::instance_id("http", &addr);
             instances.push(
@@ -129,7 +132,7 @@ async fn drains_reach_every_host_and_report_their_status() {
     let status = &listed.status;
     assert_eq!((status.sent_lines, status.dropped_lines, status.failing), (10, 2, true));
     assert_eq!(status.last_error.as_deref(), Some("cannot connect"));
-    assert!(listed.warnings[1].starts_with("host old sends nothing"), "{listed:?}");
+    assert!(listed.warnings[1].starts_with("host silent is not responding"), "{listed:?}");
     for path in [path, "/audit"] {
         let body = server.get(path).await.body;
         assert!(body.contains(&id) && !body.contains("SECRET"), "{body}");

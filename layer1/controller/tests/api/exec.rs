@@ -22,7 +22,7 @@ async fn only_the_apps_own_jobs_can_be_entered() {
     let tasks = Tasks::root("cluster");
     let owner = std::sync::Arc::new(std::sync::OnceLock::<String>::new());
     let app_of_jobs = owner.clone();
-    // Job 2 is a build, and job 3 belongs to another app. The host is too old for exec.
+    // Job 2 is a build, and job 3 belongs to another app. The host starts no commands.
     let job = async move |Path(id): Path<String>| {
         let partition = if id.ends_with('2') { "background" } else { "user" };
         let app = if id.ends_with('3') { "other" } else { app_of_jobs.get().unwrap() };
@@ -47,7 +47,7 @@ async fn only_the_apps_own_jobs_can_be_entered() {
     let (api, copy) =
         (server.api(), NewCopy { direction: CopyDirection::Download, path: "/".into() });
     for (app, job, error) in [
-        ("demo", "web", "run `flynn-host update`"),
+        ("demo", "web", "the host cannot be reached"),
         ("demo", &uuid(2), "it is a build or system job"),
         ("demo", &uuid(3), "not found"),
         ("demo", "wbe", r#"demo has no running job or process type "wbe""#),
@@ -58,9 +58,7 @@ async fn only_the_apps_own_jobs_can_be_entered() {
         let copy = api.copy_files(app, job, &copy).await.unwrap_err().to_string();
         assert!(exec.contains(error) && copy.contains(error), "{app} {job}: {exec}; {copy}");
     }
-    for (working_dir, error) in
-        [("/srv", "or in another directory: run `flynn-host update`"), ("srv", "\"srv\"")]
-    {
+    for (working_dir, error) in [("/srv", "the host cannot be reached"), ("srv", "\"srv\"")] {
         let exec = NewExec { working_dir: working_dir.to_owned(), ..NewExec::default() };
         let refusal = api.exec("demo", "web", &exec).await.unwrap_err().to_string();
         assert!(refusal.contains(error), "{refusal}");

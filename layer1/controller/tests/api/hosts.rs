@@ -219,16 +219,16 @@ async fn what_is_recorded_in_a_turn_that_is_over_is_refused() {
         ..controller_api::Job::default()
     };
     let first = api.next_scheduler_turn().await.unwrap();
-    api.put_job_in_turn(&job, Some(first)).await.unwrap();
+    api.put_job_in_turn(&job, first).await.unwrap();
     let second = api.next_scheduler_turn().await.unwrap();
     assert!(second.turn > first.turn);
     let up = controller_api::Job { state: Some(controller_api::JobState::Up), ..job.clone() };
-    let refused = api.put_job_in_turn(&up, Some(first)).await.unwrap_err();
+    let refused = api.put_job_in_turn(&up, first).await.unwrap_err();
     assert_eq!(refused.api_code(), Some(kit_http::ErrorCode::PreconditionFailed));
     let recorded = api.jobs("demo").await.unwrap();
     assert_eq!(recorded[0].state, Some(controller_api::JobState::Pending), "nothing was recorded");
-    api.put_job_in_turn(&up, Some(second)).await.unwrap();
-    // Whoever takes no turns, as clients of old, is not asked for one.
+    api.put_job_in_turn(&up, second).await.unwrap();
+    // A scheduler with only one instance needs no token.
     api.put_job(&job).await.unwrap();
     server.stop().await;
 }

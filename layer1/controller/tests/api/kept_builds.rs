@@ -1,19 +1,16 @@
 //! Deploying builds, keeping those that fail, and deploying or building them again.
 
-use std::sync::Arc;
-
 use axum::extract::State;
 use axum::http::Uri;
-use axum::routing::{get, post, put};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use controller_api::{
     BuildDeployment, BuildInput, DeployRefusal as _, Deployment, DeploymentStatus,
     NewBuildDeployment, Release, SourceKind,
 };
-use fixture::{JobBehaviour, On, TestCluster, eventually};
+use fixture::{FakeHost, JobBehaviour, On, TestCluster, eventually};
 use host_api::{Job, JobStatus, LogPage};
 use kit_http::ApiError;
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 /// A cluster with the empty app `shop`, whose jobs crash while `works` is false.
@@ -88,15 +85,10 @@ async fn counts(cluster: &TestCluster) -> Value {
 }
 
 /// Lets the fake host run jobs. They exit at once, and fail without the variable `B`.
-fn run_jobs(cluster: &TestCluster) -> Arc<Mutex<Vec<Job>>> {
-    type Jobs = State<Arc<Mutex<Vec<Job>>>>;
-    let add = async |State(jobs): Jobs, Json(job): Json<Job>| {
-        jobs.lock().push(job);
-        "{}"
-    };
+fn run_jobs(cluster: &TestCluster) {
     // `Path` would also get the parameter of the fake host's own route.
-    let find = async |State(jobs): Jobs, uri: Uri| {
-        let job = jobs.lock().iter().find(|job| uri.path().ends_with(job.id.as_str())).cloned();
+    let find = async |State(host): State<FakeHost>, uri: Uri| {
+        let job = sent_jobs(&host).into_iter().find(|job| uri.path().ends_with(job.id.as_str()));
         let job = job.ok_or_else(|| ApiError::object_not_found("host: unknown job"))?;
         let (status, exit) = if job.config.env.contains_key("B") {
             (JobStatus::Done, 0)
@@ -105,13 +97,14 @@ fn run_jobs(cluster: &TestCluster) -> Arc<Mutex<Vec<Job>>> {
         };
         Ok::<_, ApiError>(Json(json!({"job": job, "status": status, "exit_status": exit})))
     };
-    let jobs = Arc::default();
     let routes = Router::new()
-        .route("/host/timed-jobs/{id}", put(add))
         .route("/host/jobs/{id}", get(find))
         .route("/host/logs/search", post(async || Json(LogPage::default())));
-    cluster.host.extend(routes.with_state(Arc::clone(&jobs)));
-    jobs
+    cluster.host.extend(routes.with_state(cluster.host.clone()));
+}
+
+fn sent_jobs(host: &FakeHost) -> Vec<Job> {
+    serde_json::from_value(host.jobs().into()).unwrap()
 }
 
 #[tokio::test]
@@ -233,7 +226,7 @@ async fn a_refused_build_does_not_prevent_the_change() {
 #[tokio::test]
 async fn a_kept_build_runs_its_release_command_first_and_its_script_last() {
     let cluster = start(|_| true).await;
-    let sent = run_jobs(&cluster);
+    run_jobs(&cluster);
     let mut request = slug(&cluster, "web,release", json!({"postdeploy": "seed"})).await;
     step(&cluster, &mut request, "create").await;
     assert_eq!(cluster.api().app_source("shop").await.unwrap(), None, "the push may be canceled");
@@ -247,8 +240,9 @@ async fn a_kept_build_runs_its_release_command_first_and_its_script_last() {
     set(&cluster, "B", "2").await;
     assert!(succeeds(&cluster).await);
     assert_eq!(counts(&cluster).await["web"], 1);
-    eventually("the script runs", async || sent.lock().len() == 3).await;
-    let commands = Vec::from_iter(sent.lock().iter().map(|job| job.config.args[1..].join(" ")));
+    eventually("the script runs", async || cluster.host.jobs().len() == 3).await;
+    let sent = sent_jobs(&cluster.host);
+    let commands = Vec::from_iter(sent.iter().map(|job| job.config.args[1..].join(" ")));
     assert_eq!(commands, ["start release", "start release", "bash -c seed"]);
 }
 

@@ -139,13 +139,12 @@ async fn missing_lines_are_reported_by_host() {
         http::StatusCode::BAD_GATEWAY
     };
     let broken = Router::new().route("/host/logs/search", post(hang_on_text));
-    let hosts = vec![("a", host(&[5, 6, 7], true)), ("broken", broken), ("old", Router::new())];
+    let hosts = vec![("a", host(&[5, 6, 7], true)), ("broken", broken)];
     let server = start(&tasks, hosts).await;
     record_job(&server, &demo(&server).await, "lost").await;
     let warnings = [
         "host a has deleted the lines before 2020-01-01T00:00:05Z",
         "host broken is not responding: its lines are missing",
-        "host old is too old for searches (run `flynn-host update`): its lines are missing",
         "host lost is down or was removed: its lines are missing",
     ];
     let found = search(&server, &[("since", "2020-01-01T00:00:01Z")]).await;
@@ -153,7 +152,7 @@ async fn missing_lines_are_reported_by_host() {
     assert_eq!(search(&server, &[("since", "2020-01-01T00:00:06Z")]).await.1, warnings[1..]);
     assert_eq!(search(&server, &[("lines", "2")]).await.1, warnings[1..]);
     // The job on the lost host started later.
-    assert_eq!(search(&server, &[("until", "2020-01-01T00:00:09Z")]).await.1, warnings[..3]);
+    assert_eq!(search(&server, &[("until", "2020-01-01T00:00:09Z")]).await.1, warnings[..2]);
 
     let (api, hang) = (server.api(), [("grep", "hang".to_owned())]);
     let mut running = Vec::new();

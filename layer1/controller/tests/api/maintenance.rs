@@ -94,12 +94,10 @@ async fn routers_that_do_not_confirm_are_named() {
     let (tasks, routers) = (Tasks::root("maintenance"), Routers::default());
     let server = start(&tasks, routers.clone()).await;
     server.api().create_route("demo", &Route::http("a.test", "demo-web")).await.unwrap();
-    let old = serve(&tasks, Router::new()).await;
     let behind = Router::new().route("/routes", get(async || Json(Vec::<Value>::new())));
     let behind = serve(&tasks, behind).await;
     for (registered, want) in [
         (vec![], "no router is running".to_owned()),
-        (vec![old], format!("the router on host7 at {old} is too old")),
         (vec![behind], format!("the router on host7 at {behind} still serves the previous routes")),
     ] {
         *routers.lock().unwrap() = registered;

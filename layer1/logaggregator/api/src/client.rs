@@ -29,7 +29,7 @@ pub enum Error {
     Discoverd(#[from] DiscoverdError),
     #[error("no log aggregator is running")]
     NoAggregator,
-    /// The error of the last aggregator. Older versions respond with status 404.
+    /// The error of the last aggregator.
     #[error("cannot read metrics from a log aggregator")]
     Request(#[from] ClientError),
 }
@@ -50,8 +50,7 @@ impl Client {
         self.get("/metrics/current").await
     }
 
-    /// Only the routes that have failed requests, and the missing routers, as of the last regular poll. An aggregator
-    /// of 0.5.0 returns all of [`current`](Self::current).
+    /// Only the routes that have failed requests, and the missing routers, as of the last regular poll.
     pub async fn failing_routes(&self) -> Result<Current, Error> {
         self.get("/metrics/current?failing_routes=true").await
     }

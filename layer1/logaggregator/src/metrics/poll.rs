@@ -1,4 +1,4 @@
-//! Requests to hosts, routers and peers. One that fails, or is too old for the endpoint, affects no other.
+//! Requests to hosts, routers and peers. One that fails affects no other.
 
 use std::time::Duration;
 

@@ -50,8 +50,7 @@ pub struct ServiceDemand {
 pub struct DemandStream(EventStream);
 
 impl DemandStream {
-    /// Connects to the router's API at `addr`, an instance of the service `router-api`. Routers before 0.4.0, which
-    /// hold no requests, fail with [`ClientError::is_not_found`].
+    /// Connects to the router's API at `addr`, an instance of the service `router-api`.
     pub async fn open(addr: &str) -> Result<Self, ClientError> {
         let client = Client::builder(&format!("http://{addr}"));
         let client = client.request_timeout(TIMEOUT).stream_timeout(TIMEOUT).build()?;

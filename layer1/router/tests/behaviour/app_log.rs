@@ -2,6 +2,10 @@
 
 use std::sync::Arc;
 
+use axum::routing::post;
+use host_api::PlatformLine;
+use kit_http::Json;
+use kit_tasks::Tasks;
 use parking_lot::Mutex;
 use router_api::Route;
 
@@ -9,24 +13,18 @@ use crate::support::*;
 
 const APP: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
 
-/// An aggregator that records all lines.
-pub(crate) async fn aggregator() -> (Backend, Arc<Mutex<String>>) {
+/// A mock host, and the text of the lines that it has received.
+pub(crate) async fn host(tasks: &Tasks) -> (kit_http::Client, Arc<Mutex<String>>) {
     let text = Arc::new(Mutex::new(String::new()));
     let kept = text.clone();
-    let backend = Backend::script(move |mut connection| {
-        let kept = kept.clone();
-        async move {
-            loop {
-                let bytes = connection.next().await;
-                if bytes.is_empty() {
-                    return;
-                }
-                kept.lock().push_str(&String::from_utf8_lossy(&bytes));
-            }
-        }
-    })
-    .await;
-    (backend, text)
+    let append = move |Json(lines): Json<Vec<PlatformLine>>| async move {
+        kept.lock().extend(lines.iter().map(|line| format!("{} {}\n", line.app, line.text)));
+        "{}"
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let api = axum::Router::new().route("/host/logs", post(append));
+    let addr = kit_http::serve(tasks, listener, api).unwrap().addr();
+    (kit_http::Client::new(&format!("http://{addr}")).unwrap(), text)
 }
 
 fn route_of_app(number: u32, domain: &str, service: &str) -> Route {
@@ -36,9 +34,9 @@ fn route_of_app(number: u32, domain: &str, service: &str) -> Route {
 
 #[tokio::test]
 async fn the_apps_log_has_router_errors_and_optionally_requests() {
-    let router = Router::start().await;
-    let (aggregator, log) = aggregator().await;
-    router.sources.set_addrs("logaggregator", &[aggregator.addr]);
+    let tasks = Tasks::root("host");
+    let (host, log) = host(&tasks).await;
+    let router = Router::start_on(Some(host), |_| {}).await;
     let backend = Backend::named("x").await;
     let closing =
         Backend::script(|mut connection| async move { drop(connection.read_request().await) })
@@ -57,7 +55,6 @@ async fn the_apps_log_has_router_errors_and_optionally_requests() {
         ])
         .await;
     router.backends(3).await;
-    // The first lines may be sent before the aggregator is known.
     eventually("a request's line", || async {
         assert_eq!(get_host(router.http(), "told", "/a/b?token=secret").await.status, 200);
         log.lock().contains(" 200 GET /a/b duration=")
@@ -97,7 +94,7 @@ async fn the_apps_log_has_router_errors_and_optionally_requests() {
     })
     .await;
     let log = log.lock();
-    assert!(log.contains(&format!(" router@router {APP} router.router ID1 [flynn seq=")), "{log}");
+    assert!(log.lines().all(|line| line.starts_with(APP)), "{log}");
     assert!(!log.contains("secret") && !log.contains("/quiet"), "{log}");
 }
 
@@ -113,9 +110,9 @@ async fn a_browser_gets_a_page_if_no_route_matches() {
 
 #[tokio::test]
 async fn an_invalid_response_is_logged_with_its_cause() {
-    let router = Router::start().await;
-    let (aggregator, log) = aggregator().await;
-    router.sources.set_addrs("logaggregator", &[aggregator.addr]);
+    let tasks = Tasks::root("host");
+    let (host, log) = host(&tasks).await;
+    let router = Router::start_on(Some(host), |_| {}).await;
     let backend = Backend::answering(|head, _| match head.first_line().split(' ').nth(1) {
         Some("/large") => format!("HTTP/1.1 200 OK\r\nX: {}\r\n\r\n", "x".repeat(70_000)),
         Some("/many") => format!("HTTP/1.1 200 OK\r\n{}\r\n", "X: y\r\n".repeat(1100)),
@@ -128,7 +125,6 @@ async fn an_invalid_response_is_logged_with_its_cause() {
         [("/large", too_large), ("/many", too_large), ("/ssh", "sent an invalid HTTP response: ")]
     {
         let want = format!("503 GET {path}: the job at {} {want}", backend.addr);
-        // The first lines may be sent before the aggregator is known.
         eventually(&want, || async {
             assert_eq!(get_host(router.http(), "h", path).await.status, 503);
             log.lock().contains(&want)

@@ -19,7 +19,6 @@ enum Mode {
     Accepting,
     Hanging,
     DiskFull,
-    Old,
 }
 
 /// A router whose host records the lines that it accepts.
@@ -44,8 +43,7 @@ impl Setup {
                 return Ok("{}");
             }
             *counted.lock() += 1;
-            let is_old = mode == Mode::Old;
-            Err(if is_old { ApiError::not_found("") } else { ApiError::service_unavailable("") })
+            Err(ApiError::service_unavailable(""))
         };
         let tasks = Tasks::root("host");
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -145,24 +143,6 @@ async fn requests_never_wait_for_the_host_and_dropped_lines_are_counted() {
     eventually("the report to fail too", || async { *setup.refused.lock() >= 2 }).await;
     setup.mode.send_replace(Mode::Accepting);
     eventually("the report", || async { setup.counts().1 > dropped }).await;
-}
-
-#[tokio::test]
-async fn lines_go_to_the_aggregators_only_if_the_host_is_old() {
-    let setup = Setup::start().await;
-    let (router, backend) = (&setup.router, Backend::named("x").await);
-    let (aggregator, log) = crate::app_log::aggregator().await;
-    router.sources.set_addrs("logaggregator", &[aggregator.addr]);
-    router.route_to(logged(1, "h", "web"), &[backend.addr]).await;
-    get_host(router.http(), "h", "/new").await;
-    setup.line("/new").await;
-    setup.mode.send_replace(Mode::Old);
-    eventually("the aggregator's line", || async {
-        get_host(router.http(), "h", "/old").await;
-        log.lock().contains("path=\"/old\"")
-    })
-    .await;
-    assert!(!log.lock().contains("/new"));
 }
 
 #[tokio::test]

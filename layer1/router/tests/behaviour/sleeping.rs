@@ -127,9 +127,10 @@ async fn a_full_queue_refuses_requests_until_a_client_disconnects() {
 
 #[tokio::test]
 async fn a_request_that_waits_too_long_is_refused_and_logged() {
-    let router = Router::start_with(|config| config.limits.wake_timeout = Duration::ZERO).await;
-    let (aggregator, log) = crate::app_log::aggregator().await;
-    router.sources.set_addrs("logaggregator", &[aggregator.addr]);
+    let tasks = Tasks::root("host");
+    let (host, log) = crate::app_log::host(&tasks).await;
+    let router =
+        Router::start_on(Some(host), |config| config.limits.wake_timeout = Duration::ZERO).await;
     let parent_ref = "controller/apps/0f0e0d0c-1111-4222-8333-abcdefabcdef".to_owned();
     router.route_to(Route { parent_ref, ..sleeping(1, "h") }, &[]).await;
     eventually("the line", || async {

@@ -38,7 +38,6 @@ pub(crate) struct SentPolicies {
 struct Heartbeat {
     at: Mono,
     token: Option<String>,
-    supports_policies: bool,
 }
 
 /// The policy of a formation's job. A job with `resurrect` needs none.
@@ -129,7 +128,7 @@ impl<C: Cluster> Scheduler<C> {
                 let response = cluster.heartbeat(&host, token.as_deref()).await.inspect_err(
                     |error| tracing::warn!(host = %host.id, %error, "cannot send a heartbeat, retrying"),
                 );
-                Some((host.id, Heartbeat { at: now, token, supports_policies: response.ok()? }))
+                response.ok().map(|()| (host.id, Heartbeat { at: now, token }))
             })
             .buffer_unordered(CONCURRENT_STARTS)
             .take_until(tokio::time::sleep(RETRY_TIMEOUT))
@@ -151,7 +150,7 @@ impl<C: Cluster> Scheduler<C> {
         let SentPolicies { heartbeats, refused, .. } = &self.cache.sent;
         let mut changes = Vec::new();
         for host in self.responding_hosts() {
-            if heartbeats.get(&host.info.id).is_some_and(|it| it.supports_policies) {
+            if heartbeats.contains_key(&host.info.id) {
                 let jobs = host.report.jobs.iter().filter(|it| !refused.contains(&it.job.id));
                 changes.extend(jobs.filter_map(|active| {
                     let change = policy_change(view, active, &retired)?;

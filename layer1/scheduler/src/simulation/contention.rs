@@ -9,7 +9,8 @@ use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::get;
 use host_api::{
-    ActiveJob, Capacity, HostResources, HostStatus, Job, JobStatus, Refusal, ResourceKind,
+    ActiveJob, Capacity, ChangedJobs, HostResources, HostStatus, Job, JobStatus, Refusal,
+    ResourceKind,
 };
 use host_job::Ledger;
 use kit_http::{ApiError, Json};
@@ -57,6 +58,7 @@ impl Host {
         let routes = Router::new()
             .route("/host/status", get(status))
             .route("/host/jobs", get(list))
+            .route("/host/changed-jobs", get(changes))
             .route("/host/jobs/{id}", get(one).put(add).delete(stop))
             .with_state(self.clone());
         kit_http::serve(tasks, listener, kit_http::finish(routes)).expect("it listens");
@@ -80,6 +82,12 @@ async fn status(State(host): State<Host>) -> Json<HostStatus> {
         generation: inner.ledger.generation(),
     });
     Json(status)
+}
+
+async fn changes(host: State<Host>) -> Json<ChangedJobs> {
+    let Json(jobs) = list(host).await;
+    let jobs = jobs.into_values().collect();
+    Json(ChangedJobs { is_complete: true, jobs, ..ChangedJobs::default() })
 }
 
 async fn list(State(host): State<Host>) -> Json<BTreeMap<JobId, ActiveJob>> {

@@ -17,8 +17,8 @@ use crate::{lineage, records};
 /// The state of a host's daemon beside its jobs.
 #[derive(Debug, Default)]
 pub(super) struct Daemon {
-    /// It is of version 0.5.0, and knows no restart policies.
-    pub(super) is_legacy: bool,
+    /// It runs with `--no-resurrect`, which leaves restarts to the scheduler.
+    pub(super) no_resurrect: bool,
     /// Every job exits with status 1 after a second.
     pub(super) crashes_jobs: bool,
     pub(super) is_off: bool,
@@ -72,7 +72,7 @@ impl SimulatedHost {
             ran_for: records::ran_for(active),
         });
         let Some(restart) = restart else { return };
-        if self.daemon.broken_rule == Some(BrokenRule::NoRestart) {
+        if self.daemon.no_resurrect || self.daemon.broken_rule == Some(BrokenRule::NoRestart) {
             return;
         }
         self.daemon.successors += 1;
@@ -143,7 +143,6 @@ impl SimulatedHost {
 
     /// Returns false if it will never restart the job.
     pub(super) fn set_restart_policy(&mut self, id: &JobId, policy: Option<RestartPolicy>) -> bool {
-        assert!(!self.daemon.is_legacy, "a host of 0.5.0 was sent a policy");
         let active = self.latest(id).filter(|it| lineage::is_live(it) && !it.force_stop);
         let Some(active) = active else { return false };
         active.job.restart = policy;
@@ -153,13 +152,9 @@ impl SimulatedHost {
         true
     }
 
-    /// Returns whether it supports restart policies.
-    pub(super) fn heartbeat(&mut self, token: Option<&str>, at: u64) -> bool {
-        if !self.daemon.is_legacy {
-            self.daemon.token = token.map(str::to_owned);
-            self.daemon.heartbeat_at = at;
-        }
-        !self.daemon.is_legacy
+    pub(super) fn heartbeat(&mut self, token: Option<&str>, at: u64) {
+        self.daemon.token = token.map(str::to_owned);
+        self.daemon.heartbeat_at = at;
     }
 
     /// `saved_token` is what discoverd has, if the host reaches a quorum.
@@ -195,13 +190,12 @@ impl SimulatedHost {
             job.id = old.successor.clone().expect("a successor");
             job.metadata.insert(META_PREDECESSOR.to_owned(), id.to_string());
             job.restart.as_mut().expect("a policy").restarts = self.daemon.next_restarts[&id];
-            self.insert(job, at);
+            self.insert(&job, at);
         }
     }
 
     /// Lists a job that it has accepted. One whose volume is missing fails to start.
-    pub(super) fn insert(&mut self, mut job: host_api::Job, at: u64) {
-        job.restart = job.restart.filter(|_| !self.daemon.is_legacy);
+    pub(super) fn insert(&mut self, job: &host_api::Job, at: u64) {
         let id = job.id.clone();
         let has_volumes = job.config.volumes.iter().all(|it| self.volumes.contains(&it.volume));
         let json = serde_json::json!({"job": job, "host_id": id.host_part()});

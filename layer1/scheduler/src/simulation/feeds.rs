@@ -11,15 +11,13 @@ use kit_ids::{AppId, HostId};
 
 use super::handle::Simulated;
 use super::world::World;
-use crate::cluster::{Unavailable, complete_changes};
+use crate::cluster::Unavailable;
 use crate::mirror::{AppRecords, ControllerMirror};
 use crate::round::Scheduler;
 use crate::scope::Scope;
 
 #[derive(Debug, Default)]
 pub(super) struct Feeds {
-    /// The controller has neither cursors nor batches.
-    pub(super) is_legacy: bool,
     /// The active formations of further apps.
     pub(super) other_formations: Vec<ExpandedFormation>,
     /// The controller refuses the records of this job.
@@ -49,14 +47,16 @@ impl World {
     fn complete_changes(&self) -> Vec<SchedulerChange> {
         let formations = [self.active(), self.feeds.other_formations.clone()].concat();
         let jobs = self.recorded.values().filter(|job| job.state.is_some_and(JobState::is_active));
-        complete_changes(formations, jobs.cloned().collect(), self.listed_volumes())
+        let mut changes = vec![SchedulerChange::Scope(ChangeScope::default())];
+        changes.extend(formations.into_iter().map(Box::new).map(SchedulerChange::Formation));
+        changes.extend(jobs.cloned().map(Box::new).map(SchedulerChange::Job));
+        changes
+            .extend(self.listed_volumes().into_iter().map(Box::new).map(SchedulerChange::Volume));
+        changes
     }
 
     pub(super) fn changes(&mut self, since: &str, all: bool) -> Vec<SchedulerChange> {
         let complete = self.complete_changes();
-        if self.feeds.is_legacy {
-            return complete;
-        }
         let current = by_app(complete.clone());
         let Feeds { apps: before, log, .. } = &mut self.feeds;
         let apps = current.keys().chain(before.keys());
@@ -91,9 +91,6 @@ impl World {
 
     pub(super) fn changed_jobs(&mut self, host: &HostId, since: &str) -> ChangedJobs {
         let jobs = self.hosts[host].listed_jobs();
-        if self.hosts[host].daemon.is_legacy {
-            return ChangedJobs { is_complete: true, jobs, ..ChangedJobs::default() };
-        }
         let journal = self.feeds.hosts.entry(host.clone()).or_insert_with(|| JobJournal::new(1));
         let mut changes =
             journal.changes(jobs.into_iter().map(Arc::new).collect(), |job| job, since);

@@ -222,9 +222,6 @@ impl Cluster for Simulated {
         self.store_records(std::slice::from_ref(job)).await.map(|()| job.name.clone())
     }
     async fn record_all(&self, jobs: &[Job]) -> Result<(), Unavailable> {
-        if self.world().feeds.is_legacy {
-            return Err(Unavailable("not found".to_owned()));
-        }
         self.store_records(jobs).await
     }
     async fn record_volume(&self, volume: &Volume) -> Result<(), Unavailable> {
@@ -338,7 +335,7 @@ impl Cluster for Simulated {
                 world.shared += 1;
                 return Err(NotAdded::Refused("volumes in use".to_owned()));
             }
-            simulated.insert(job.clone(), at);
+            simulated.insert(job, at);
             Ok(())
         });
         added.await.unwrap_or_else(|away| Err(NotAdded::Unavailable(away)))
@@ -369,10 +366,11 @@ impl Cluster for Simulated {
         })
         .await
     }
-    async fn heartbeat(&self, host: &HostInfo, token: Option<&str>) -> Result<bool, Unavailable> {
+    async fn heartbeat(&self, host: &HostInfo, token: Option<&str>) -> Result<(), Unavailable> {
         let response = self.call(|world| {
             let simulated = world.hosts.get_mut(&host.id).filter(|it| !it.unresponsive)?;
-            Some(!world.served.contains_key(&host.id) && simulated.heartbeat(token, world.at))
+            simulated.heartbeat(token, world.at);
+            Some(())
         });
         response.await?.ok_or_else(|| Unavailable("unresponsive".to_owned()))
     }

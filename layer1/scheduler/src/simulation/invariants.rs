@@ -185,7 +185,7 @@ impl World {
             let detail = format!("wanted {wanted:?}, running {running:?}: {live:?}, {recorded:?}");
             self.history.violate(Invariant::ClusterConverges, detail);
         }
-        for (id, host) in self.hosts.iter().filter(|(_, host)| !host.daemon.is_legacy) {
+        for (id, host) in &self.hosts {
             let saved = self.durable.restart_tokens.get(id);
             let lacking = host.job_ids(|it| lineage::is_live(it) && it.job.restart.is_none());
             if saved.is_none() || saved != host.daemon.token.as_ref() || !lacking.is_empty() {

@@ -113,18 +113,15 @@ fn set_up(world: &mut World, broken_rule: Option<BrokenRule>) {
     world.keeps = world.below(2) == 0;
     world.stops_slowly = world.below(2) == 0;
     world.crash_rate = world.below(8);
-    let mut legacy = world.draw() & world.draw();
     for host in world.hosts.values_mut() {
-        host.daemon.is_legacy = legacy % 2 == 1;
         host.daemon.broken_rule = broken_rule;
-        legacy /= 2;
     }
 }
 
 fn change_host(world: &mut World, hosts: &[&str]) {
     let name = hosts[usize::try_from(world.draw()).unwrap_or_default() % hosts.len()];
     let at = world.at;
-    match world.below(12) {
+    match world.below(11) {
         0 => world.cut_off(name),
         1 | 2 => world.cut_power(name),
         3 => {
@@ -136,8 +133,6 @@ fn change_host(world: &mut World, hosts: &[&str]) {
         4 => world.host(name).power_on(at),
         5 => world.host(name).draining ^= true,
         6 | 7 => world.host(name).daemon.crashes_jobs ^= true,
-        // An update keeps its jobs.
-        8 => world.host(name).daemon.is_legacy = false,
         _ => hosts.iter().for_each(|name| world.reconnect(name)),
     }
 }
@@ -167,19 +162,13 @@ fn next_restart_step(world: &World) -> Option<RestartStep> {
 }
 
 fn change_platform(world: &mut World) {
-    match world.below(11) {
+    match world.below(9) {
         0..3 => world.controller_unavailable ^= true,
         3 => world.controller_is_slow ^= true,
         4 => world.no_quorum ^= true,
         5 => world.faults = world.draw() % 8,
         // The cursors of changes are lost, as in a failover of the database.
         6 => world.database_epoch += 1,
-        // A scheduler of 0.5.0 has led.
-        7 => {
-            world.durable.restart_tokens.clear();
-            world.durable.index += 1;
-        }
-        8 => world.feeds.is_legacy ^= true,
         _ => repair_platform(world),
     }
 }

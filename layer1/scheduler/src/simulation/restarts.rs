@@ -50,10 +50,10 @@ async fn crashes_during_an_outage_are_restarted_and_recorded_later() {
 }
 
 #[tokio::test]
-async fn a_crash_loop_backs_off_and_is_reported_on_hosts_of_both_versions() {
-    for is_legacy in [false, true] {
+async fn a_crash_loop_backs_off_and_is_reported_whoever_restarts_it() {
+    for no_resurrect in [false, true] {
         let cluster = Simulated::new(&["a"], 1, 1);
-        cluster.world().host("a").daemon.is_legacy = is_legacy;
+        cluster.world().host("a").daemon.no_resurrect = no_resurrect;
         cluster.world().host("a").daemon.crashes_jobs = true;
         let mut scheduler = cluster.scheduler();
         cluster.run(&mut scheduler, 20).await;
@@ -69,7 +69,7 @@ async fn a_crash_loop_backs_off_and_is_reported_on_hosts_of_both_versions() {
         // A deployment fails because of these records. None may be of a job that never ran.
         let exits = in_state(&world, JobState::Down);
         assert!(exits.iter().all(|job| job.exit_status == Some(1)));
-        assert_eq!((exits.len(), world.drains.len()), (18, 0), "legacy: {is_legacy}");
+        assert_eq!((exits.len(), world.drains.len()), (18, 0), "no_resurrect: {no_resurrect}");
     }
 }
 
@@ -143,13 +143,9 @@ async fn a_restart_stops_the_successor_of_a_job_that_crashed() {
 }
 
 #[tokio::test]
-async fn jobs_get_a_policy_when_their_host_is_updated() {
-    let cluster = Simulated::new(&["a"], 2, 1);
-    cluster.world().host("a").daemon.is_legacy = true;
-    let mut scheduler = cluster.scheduler();
-    cluster.run(&mut scheduler, 10).await;
-    assert!(jobs(&cluster.world()).all(|active| active.job.restart.is_none()));
-    cluster.world().host("a").daemon.is_legacy = false;
+async fn jobs_without_a_policy_get_one() {
+    let (cluster, mut scheduler) = start(&["a"], 2).await;
+    cluster.world().host("a").jobs.values_mut().for_each(|active| active.job.restart = None);
     cluster.run(&mut scheduler, 70).await;
     cluster.world().controller_unavailable = true;
     cluster.world().crash_one();

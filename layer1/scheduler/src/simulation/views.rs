@@ -25,7 +25,7 @@ fn other_formation(cluster: &Simulated, number: u32) -> ExpandedFormation {
 /// A cluster of hosts that restart nothing, whose jobs are up and numbered.
 async fn running(hosts: &[&str], wanted: u32) -> (Simulated, Scheduler<Simulated>, Vec<JobId>) {
     let cluster = Simulated::new(hosts, wanted, 1);
-    cluster.world().hosts.values_mut().for_each(|host| host.daemon.is_legacy = true);
+    cluster.world().hosts.values_mut().for_each(|host| host.daemon.no_resurrect = true);
     let mut scheduler = cluster.scheduler();
     cluster.run(&mut scheduler, 4).await;
     let mut jobs = Vec::new();
@@ -134,26 +134,23 @@ async fn replacements_keep_their_names_and_start_before_one_batch_of_exits() {
 
 #[tokio::test]
 async fn a_refused_record_delays_no_other_one_and_is_repeated() {
-    for is_legacy in [false, true] {
-        let (cluster, mut scheduler, jobs) = running(&["a"], 2).await;
-        cluster.world().feeds.is_legacy = is_legacy;
-        cluster.world().feeds.refused_job = jobs[0].unique_part().parse().ok();
-        cluster.world().request = Some(ScaleRequest::default());
-        crash(&cluster, &jobs[0]);
-        crash(&cluster, &jobs[1]);
-        cluster.run(&mut scheduler, 5).await;
-        assert_eq!(cluster.world().alive(), 2);
-        assert_eq!(state(&cluster, &jobs[0]), JobState::Up);
-        assert_eq!(state(&cluster, &jobs[1]), JobState::Down);
-        assert!(scheduler.cache.retries.is_empty(), "the exit counts once");
-        assert!(cluster.world().request.is_some(), "the records show three jobs");
+    let (cluster, mut scheduler, jobs) = running(&["a"], 2).await;
+    cluster.world().feeds.refused_job = jobs[0].unique_part().parse().ok();
+    cluster.world().request = Some(ScaleRequest::default());
+    crash(&cluster, &jobs[0]);
+    crash(&cluster, &jobs[1]);
+    cluster.run(&mut scheduler, 5).await;
+    assert_eq!(cluster.world().alive(), 2);
+    assert_eq!(state(&cluster, &jobs[0]), JobState::Up);
+    assert_eq!(state(&cluster, &jobs[1]), JobState::Down);
+    assert!(scheduler.cache.retries.is_empty(), "the exit counts once");
+    assert!(cluster.world().request.is_some(), "the records show three jobs");
 
-        cluster.world().feeds.refused_job = None;
-        cluster.round(&mut scheduler).await;
-        assert_eq!(state(&cluster, &jobs[0]), JobState::Down);
-        assert!(cluster.world().request.is_none());
-        cluster.assert_view_is_current(&mut scheduler).await;
-    }
+    cluster.world().feeds.refused_job = None;
+    cluster.round(&mut scheduler).await;
+    assert_eq!(state(&cluster, &jobs[0]), JobState::Down);
+    assert!(cluster.world().request.is_none());
+    cluster.assert_view_is_current(&mut scheduler).await;
 }
 
 #[tokio::test]

@@ -48,9 +48,8 @@ impl Client {
     pub async fn put_job_in_turn(
         &self,
         job: &Job,
-        turn: Option<SchedulerTurn>,
+        turn: SchedulerTurn,
     ) -> Result<Job, ClientError> {
-        let Some(turn) = turn else { return self.put_job(job).await };
         let app = job.app.as_ref().map_or("", |id| id.as_str());
         let uuid = job.uuid.as_ref().map_or("", |id| id.as_str());
         let call =

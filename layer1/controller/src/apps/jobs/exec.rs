@@ -236,8 +236,6 @@ async fn start_with_volume(
     drop(client);
     let host = find_host(controller, &host).await?;
     let id = JobId::random(&host.id);
-    let supported = host.client.check_copy_support(&id).await;
-    supported.map_err(|error| from_host(&error, "cannot copy"))?;
     let request = NewJob { args, disable_log: true, ..NewJob::default() };
     let invalid = |error| Error::invalid(format!("cannot copy: {error}"));
     let builder = JobBuilder::new(app, &release, &artifacts).map_err(invalid)?;

@@ -42,8 +42,6 @@ pub(crate) async fn remove(controller: &Controller, app: &AppId) {
     let removals = hosts.iter().map(async |(host, _)| {
         match tokio::time::timeout(REMOVAL_TIMEOUT, host.client.http().delete(&path)).await {
             Ok(Ok(())) => {}
-            // Older hosts have no caches.
-            Ok(Err(error)) if error.is_not_found() => {}
             result => tracing::info!(host = %host.id, %app, ?result, "cannot remove a build cache"),
         }
     });

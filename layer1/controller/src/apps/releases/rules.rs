@@ -29,7 +29,6 @@ pub(crate) async fn check(
     super::files::check(release, current)?;
     super::files::check_volumes(release)?;
     super::run_settings::check(release, current)?;
-    super::run_settings::refuse_during_update(change, release, current).await?;
     Box::pin(crate::apps::variables::write_only::check(change.tx(), app, release)).await?;
     check_aliases(release, current)?;
     if !caller.is_cluster_admin() {

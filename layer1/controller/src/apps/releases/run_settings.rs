@@ -3,12 +3,8 @@
 use controller_api::{
     App, META_RUN_SETTINGS, ProcessType, Release, RunSettings, SettingError, service_name,
 };
-use kit_http::ApiError;
 
-use super::files;
-use crate::error::{Error, Result, optional};
-use crate::store;
-use crate::store::change::Change;
+use crate::error::{Error, Result};
 
 /// Drops settings that a later change has replaced, and gives a process type with a command check a service. A job
 /// counts as up once it is registered there.
@@ -99,34 +95,6 @@ pub(super) fn check(release: &Release, current: &Release) -> Result<()> {
             let error = SettingError::RestartAfter(controller_api::MAX_RESTART_AFTER.as_secs());
             return Err(Error::invalid(format!("cannot change {name:?}: {error}")));
         }
-    }
-    Ok(())
-}
-
-/// An older scheduler would start jobs without their files, settings and write-only values, so an app gets its first
-/// ones only while the controller's app, which includes the scheduler, is not being replaced.
-pub(super) async fn refuse_during_update(
-    change: &Change<'_>,
-    release: &Release,
-    current: &Release,
-) -> Result<()> {
-    let has_any = |release| entries(release).chain(files::entries(release)).next().is_some();
-    let has_values = |release| !controller_api::write_only::release_ids(release).is_empty();
-    let what = if has_any(release) && !has_any(current) {
-        "files or process settings"
-    } else if has_values(release) && !has_values(current) {
-        "write-only variables"
-    } else {
-        return Ok(());
-    };
-    let controller = optional(store::apps::find(change.tx(), "controller").await)?;
-    if let Some(app) = controller.filter(App::is_system)
-        && (app.is_updating() || store::deployments::is_running(change, &app).await?)
-    {
-        let text = format!(
-            "cannot add {what} while the controller is being updated: try again afterwards"
-        );
-        return Err(ApiError::service_unavailable(text).into());
     }
     Ok(())
 }

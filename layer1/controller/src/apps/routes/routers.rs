@@ -103,23 +103,20 @@ async fn check(
 ) -> Option<Unconfirmed> {
     let url = format!("http://{}/routes?parent_ref={}", router.addr, store::routes::parent(app));
     let request = Request::get(&url).timeout(REQUEST_TIMEOUT);
-    let (reason, is_final) = match controller.http().call::<Vec<Route>>(request).await {
+    let reason = match controller.http().call::<Vec<Route>>(request).await {
         Ok(applied) if versions(&applied) == versions(stored) => return None,
-        Ok(_) => ("still serves the previous routes".to_owned(), false),
-        Err(error) if error.is_not_found() => (
-            "is too old for redirects, prefixes and maintenance mode: update the cluster"
-                .to_owned(),
-            true,
-        ),
-        Err(error) => (format!("is not responding: {error}"), false),
+        Ok(_) => "still serves the previous routes".to_owned(),
+        Err(error) => format!("is not responding: {error}"),
     };
     let job = router.meta.get("FLYNN_JOB_ID").and_then(|id| id.parse::<JobId>().ok());
     let host = job.map(|job| format!(" on {}", job.host_part())).unwrap_or_default();
-    Some(Unconfirmed { text: format!("the router{host} at {} {reason}", router.addr), is_final })
+    Some(Unconfirmed {
+        text: format!("the router{host} at {} {reason}", router.addr),
+        is_final: false,
+    })
 }
 
-/// What identifies the state of routes. The time is not enough: a router that follows an older controller receives
-/// routes without the other members.
+/// What identifies the state of routes.
 fn versions(routes: &[Route]) -> Vec<impl Ord + use<>> {
     let version = |route: &Route| {
         let options = (route.redirect_to.clone(), route.strip_prefix, route.maintenance.is_some());

@@ -68,7 +68,7 @@ pub(crate) async fn put(controller: Controller, Json(body): Json<Value>) -> Resu
     if volume.state == Some(VolumeState::Destroyed) {
         crate::apps::protection::data::check_volume_unused(change.tx(), &id).await?;
     }
-    // An older scheduler ignores the name, and would start the job with an empty volume.
+    // A scheduler that ignores the name would start the job with an empty volume.
     if volume.name.is_empty()
         && store::volumes::shared::replaces_shared(change.tx(), &volume).await?
     {

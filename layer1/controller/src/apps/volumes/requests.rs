@@ -97,9 +97,6 @@ pub(crate) async fn accept(
     if release.shared_volumes().next().is_none() || same_volumes(release, current) {
         return Ok(());
     }
-    if !added.is_empty() {
-        refuse_during_update(change).await?;
-    }
     let mut inventory = Inventory::read(change.tx(), &store::apps::id(app)?).await?;
     inventory.convert(change, release).await?;
     for (kind, request) in added {
@@ -230,15 +227,6 @@ pub(crate) async fn check_rights(
             );
             return Err(ApiError::forbidden(text).into());
         }
-    }
-    Ok(())
-}
-
-/// An older controller drops the name from the releases that it passes to the scheduler.
-async fn refuse_during_update(change: &Change<'_>) -> Result<()> {
-    if store::deployments::is_controller_updating(change).await? {
-        let text = "cannot add a shared volume while the controller is being deployed: try again afterwards";
-        return Err(ApiError::conflict(text).into());
     }
     Ok(())
 }

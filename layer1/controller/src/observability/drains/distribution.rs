@@ -38,8 +38,6 @@ struct Distribution {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 enum Failure {
-    #[error("sends nothing to drains, because its daemon is too old: update the host")]
-    TooOld,
     #[error("is not responding: its status is missing, and it gets changes when it returns")]
     Unavailable,
     #[error("has not applied the current drains: {0}")]
@@ -167,7 +165,6 @@ pub(super) async fn add_status(controller: &Controller, drains: &mut [Drain]) {
 async fn call<T>(request: impl Future<Output = Result<T, ClientError>>) -> Result<T, Failure> {
     let response = timeout(REQUEST_TIMEOUT, request).await.map_err(|_| Failure::Unavailable)?;
     response.map_err(|error| match error.api() {
-        _ if error.is_not_found() => Failure::TooOld,
         Some(error) => Failure::Rejected(error.message.clone()),
         None => Failure::Unavailable,
     })

@@ -157,7 +157,6 @@ impl Files {
 /// The error's own text has internal addresses.
 fn problem(error: &ClientError) -> &'static str {
     match error.api_code() {
-        _ if error.is_not_found() => "is too old for searches (run `flynn-host update`)",
         Some(ErrorCode::RateLimited) => "is busy with other searches",
         Some(_) => "failed to search its files",
         None => "is not responding",

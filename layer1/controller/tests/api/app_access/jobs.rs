@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use axum::extract::{Path, Request};
-use axum::routing::{get, post, put};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use controller_api::{CopyDirection, NewCopy, NewExec, NewJob};
 use host_api::UPGRADE_PROTOCOL;
@@ -53,8 +53,7 @@ impl Host {
             response
         };
         Router::new()
-            .route("/host/jobs/{id}", get(find).delete(stop))
-            .route("/host/team-jobs/{id}", put(add))
+            .route("/host/jobs/{id}", get(find).put(add).delete(stop))
             .route("/host/jobs/{id}/exec", post(connect.clone()))
             .route("/attach", post(connect))
             .route("/storage/volumes/{id}/files", get(async || "files"))

@@ -80,9 +80,7 @@ fn host() -> Router {
     };
     Router::new()
         .route("/host/jobs/{id}", get(job).put(async |_: Bytes| "{}").delete(async || ()))
-        .route("/host/team-jobs/{id}", put(async |_: Bytes| "{}"))
         .route("/host/jobs/{id}/exec", post(exec))
-        .route("/host/jobs/{id}/exec-as", post(exec))
         .route("/host/master-keys", get(async || r#"{"keys":[]}"#).put(async |_: Bytes| "{}"))
         .route("/storage/volumes/{id}/files", get(async || "files").put(async |_: Bytes| "{}"))
         .route("/storage/volumes/{id}/size", put(async |_: Bytes| "{}"))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Path, State};
-use axum::routing::{get, post, put};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use controller::worker;
 use controller_api::{Client, Concurrency, NewSchedule, Run, RunState};
@@ -136,8 +136,7 @@ impl Fixture {
         let (tasks, hosts) = (Tasks::root("schedules"), Arc::new(Hosts::default()));
         *hosts.members.lock() = vec!["host0", "host1"];
         let router = Router::new()
-            .route("/host/timed-jobs/{id}", put(add_job))
-            .route("/host/jobs/{id}", get(get_job).delete(stop_job))
+            .route("/host/jobs/{id}", get(get_job).put(add_job).delete(stop_job))
             .route("/host/logs/search", post(search))
             .with_state(hosts.clone());
         let addr = serve(&tasks, router).await.to_string();
