@@ -14,7 +14,7 @@ pub(crate) struct Stored {
     pub(crate) password: String,
 }
 
-/// A controller of 0.5.0 leaves the row behind when it replaces the schedule.
+/// A stored row counts only while the schedule is incremental.
 pub(super) const CURRENT: &str =
     "backup_repository JOIN backup_schedule USING (is_only) WHERE settings ? 'incremental'";
 

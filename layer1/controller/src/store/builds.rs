@@ -144,7 +144,7 @@ pub(crate) async fn queued(db: &impl Db, app: &AppId) -> Result<Option<String>> 
 /// The builds that a slot of gitreceive accepts.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct Selection {
-    /// An older gitreceive names no queue, and would deploy whatever it builds.
+    /// By default, it is that of apps.
     pub(crate) queue: Option<BuildQueue>,
     /// The slot is reserved for teams that have no running build in the queue.
     #[serde(default)]
@@ -156,8 +156,7 @@ fn startable_in(Selection { queue, reserved }: Selection) -> String {
         "EXISTS (SELECT 1 FROM apps WHERE id = build.app_id AND meta ? '{META_COMPOSE_LINK}')"
     );
     let startable = match queue {
-        None => format!("{STARTABLE} AND NOT is_artifact_only AND NOT {is_project}"),
-        Some(BuildQueue::Apps) => format!("{STARTABLE} AND NOT {is_project}"),
+        None | Some(BuildQueue::Apps) => format!("{STARTABLE} AND NOT {is_project}"),
         Some(BuildQueue::Projects) => format!("{STARTABLE} AND {is_project}"),
     };
     if !reserved {

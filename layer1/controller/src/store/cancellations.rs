@@ -30,14 +30,13 @@ pub(crate) async fn request(change: &Change<'_>, id: &OperationId, by: &str) -> 
         return Ok(false);
     }
     let query = "WITH of_resource AS (UPDATE operations SET waits_for = '{}' WHERE id = $1::text::uuid), \
-           of_project AS (UPDATE compose_operations SET waits_for = '{}', canceled_by = coalesce(canceled_by, $2) \
-             WHERE id = $1::text::uuid) \
+           of_project AS (UPDATE compose_operations SET waits_for = '{}' WHERE id = $1::text::uuid) \
          SELECT pg_notify('events', '')";
-    execute(change.tx(), query, &[&id.as_str(), &by]).await?;
+    execute(change.tx(), query, &[&id.as_str()]).await?;
     Ok(true)
 }
 
-/// Who has asked to cancel an unfinished operation. A controller of 0.5.0 stores that only with a compose operation.
+/// Who has asked to cancel an unfinished operation. Releases up to 0.5.0 stored that with a compose operation.
 pub(crate) async fn requester(db: &impl Db, id: &OperationId) -> Result<Option<String>> {
     let query = "SELECT canceled_by FROM worker_jobs WHERE task ->> 'id' = $1 AND canceled_by IS NOT NULL \
          UNION ALL SELECT canceled_by FROM compose_operations WHERE id = $1::uuid AND canceled_by IS NOT NULL LIMIT 1";

@@ -399,12 +399,10 @@ pub(crate) async fn usual_duration(db: &impl Db, app: &AppId) -> Result<Option<D
     Ok(seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()))
 }
 
-/// Returns the deployment's app to the first worker that calls this, unless the deployment is so old that a worker
-/// of an earlier version may have begun it.
+/// Returns the deployment's app to the first worker that calls this.
 pub(crate) async fn start_counting(db: &impl Db, id: &DeploymentId) -> Result<Option<AppId>> {
     let query = "UPDATE deployments SET requests_started = true WHERE id = $1::text::uuid \
-         AND NOT requests_started AND created_at > clock_timestamp() - interval '5 seconds' \
-         RETURNING app_id::text AS app_id";
+         AND NOT requests_started RETURNING app_id::text AS app_id";
     first(db, query, &[&id.as_str()], |row| rows::parsed(row, "app_id")).await
 }
 

@@ -1,4 +1,4 @@
-//! Queries of drains. Those of deleted apps are skipped: an older controller leaves them behind.
+//! Queries of drains. Those of deleted apps are skipped: stored data may still have them.
 
 use std::collections::BTreeMap;
 

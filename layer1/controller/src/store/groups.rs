@@ -1,5 +1,5 @@
-//! Queries of groups and their members. An app whose team differs from its group's, which only an older controller
-//! can cause, is not a member.
+//! Queries of groups and their members. An app whose team differs from its group's, as it may in stored data,
+//! is not a member.
 
 use controller_api::Group;
 use kit_ids::{AppId, GroupId};

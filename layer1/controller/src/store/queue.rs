@@ -50,14 +50,9 @@ pub(crate) enum Task {
     Compose { id: OperationId },
     /// Move volumes to another host.
     VolumeMove { id: OperationId },
-    /// Restore an app or project from a backup.
+    /// Restore, clone or import an app or project, or undo a restore. Releases up to 0.6.0 stored it under four names.
+    #[serde(alias = "restore_undo", alias = "snapshot_restore", alias = "creation")]
     Restore { id: OperationId },
-    /// Undo a restore. It is a kind of its own, because a worker of 0.5.0 would take it for a restore without data.
-    RestoreUndo { id: OperationId },
-    /// Restore from a snapshot, or recover lost volumes. A worker of 0.5.0 can do neither.
-    SnapshotRestore { id: OperationId },
-    /// Clone or import an app or project. An older worker would look for a backup.
-    Creation { id: OperationId },
     /// Enable the continuous backup, or change its settings.
     BackupSetup { id: OperationId },
     /// Write an incremental backup, or maintain the repository.
@@ -88,24 +83,24 @@ pub(crate) async fn add_after(change: &Change<'_>, task: &Task, delay: Duration)
     execute(change.tx(), query, &[&Json(task), &delay.as_secs_f64()]).await
 }
 
-/// Adds the task of an operation. Older workers cannot read it, and never find it due.
+/// Adds the task of an operation. Only such a task has a `due_at`, and can be canceled.
 pub(crate) async fn add_operation(change: &Change<'_>, task: &Task) -> Result<()> {
-    let query = "INSERT INTO worker_jobs (task, run_at, due_at) VALUES ($1, 'infinity', now())";
+    let query = "INSERT INTO worker_jobs (task, due_at) VALUES ($1, now())";
     execute(change.tx(), query, &[&Json(task)]).await
 }
 
 /// Like [`add_operation`], for a task that copies or restores data. It is claimed only while its team has a free slot
 /// for copies, so it must give up its claim while it waits for another one.
 pub(crate) async fn add_copy(change: &Change<'_>, task: &Task, team: &str) -> Result<()> {
-    let query = "INSERT INTO worker_jobs (task, run_at, due_at) \
-         VALUES ($1::jsonb || jsonb_build_object('copies_for', $2::text), 'infinity', now())";
+    let query = "INSERT INTO worker_jobs (task, due_at) \
+         VALUES ($1::jsonb || jsonb_build_object('copies_for', $2::text), now())";
     execute(change.tx(), query, &[&Json(task), &team]).await
 }
 
 /// Like [`add_operation`], for a backup. That of a team is claimed only while the team has no other one running.
 pub(crate) async fn add_backup(change: &Change<'_>, task: &Task, team: Option<&str>) -> Result<()> {
-    let query = "INSERT INTO worker_jobs (task, run_at, due_at) \
-         VALUES ($1::jsonb || jsonb_strip_nulls(jsonb_build_object('backs_up', $2::text)), 'infinity', now())";
+    let query = "INSERT INTO worker_jobs (task, due_at) \
+         VALUES ($1::jsonb || jsonb_strip_nulls(jsonb_build_object('backs_up', $2::text)), now())";
     execute(change.tx(), query, &[&Json(task), &team]).await
 }
 

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 
 const COLUMNS: &str = "id::text AS id, app_id::text AS app_id, settings, from_app_json, is_paused, next_at, \
      created_at";
-/// Old controllers delete apps without their schedules.
+/// Stored data may still have the schedules of deleted apps.
 const IS_DUE: &str = "NOT is_paused AND (next_at IS NULL OR next_at <= now()) \
      AND EXISTS (SELECT 1 FROM apps WHERE apps.id = app_id AND deleted_at IS NULL)";
 

@@ -284,10 +284,7 @@ impl Worker {
             Task::Operation { id } => {
                 Box::pin(runner::perform::<operation::Unfinished>(self, claim, id)).await
             }
-            Task::Restore { id }
-            | Task::RestoreUndo { id }
-            | Task::SnapshotRestore { id }
-            | Task::Creation { id } => {
+            Task::Restore { id } => {
                 Box::pin(runner::perform::<restore::Unfinished>(self, claim, id)).await
             }
             Task::Backup { id } => {

@@ -1,6 +1,6 @@
 //! Counts the requests that an app receives during a deployment, as the difference of two readings of all routers.
 //!
-//! The result is exact or absent: it is absent if a router does not respond in time, is too old, or was started or
+//! The result is exact or absent: it is absent if a router does not respond in time or was started or
 //! stopped in between, and if another worker takes the deployment over.
 
 use std::collections::BTreeMap;

@@ -142,9 +142,6 @@ async fn one_setup_runs_at_a_time_and_hides_its_secrets() {
         let leaks = format!("{table} WHERE {table}::text ~ '{SECRET}|{key}'");
         assert_eq!(count(&cluster, &leaks).await, 0, "{table}");
     }
-    // A worker of 0.5.0 claims tasks by this time, if it does not know their kind.
-    let task = "worker_jobs WHERE task ->> 'kind' = 'backup_setup' AND run_at = 'infinity'";
-    assert_eq!(count(&cluster, task).await, 1);
 
     cancel(&cluster, &running.id).await;
     let canceled = finish(&cluster, running).await;

@@ -326,7 +326,7 @@ async fn the_key_file_follows_the_recipients() {
     let identities = [Identity::generate().unwrap(), Identity::generate().unwrap()];
     for at in 0..2 {
         let encrypt_to = vec![identities[at].recipient().unwrap().to_string()];
-        // A client of 0.5.0 does not send `incremental`.
+        // The repository stays without `incremental`.
         let change = |it: &mut BackupSettings| {
             *it = BackupSettings { encrypt_to, incremental: false, ..it.clone() };
         };

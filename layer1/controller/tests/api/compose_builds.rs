@@ -59,17 +59,13 @@ async fn contexts_are_limited_and_expire() {
 }
 
 #[tokio::test]
-async fn an_older_gitreceive_claims_no_build_of_a_service() {
+async fn the_build_of_a_service_is_claimed_and_its_artifact_is_checked() {
     let cluster = TestCluster::start().await;
     let api = cluster.api();
     let request = up("default", "{image: nginx}", None);
     let mut operation = api.start_compose("shop", &request).await.unwrap();
     let is_queued = async || api.builds("shop-web").await.is_ok_and(|all| !all.is_empty());
     eventually("the build is queued", is_queued).await;
-    cluster.team_app("default", "plain").await;
-    let image = NewBuild { image: Some("nginx".to_owned()), ..NewBuild::default() };
-    let plain = api.create_build("plain", &image).await.unwrap();
-    assert_eq!(api.claim_build().await.unwrap().unwrap().id, plain.id);
 
     // The artifact is not the app's.
     let claim = api.claim_build_from(BuildQueue::Apps).await.unwrap().unwrap();
@@ -127,13 +123,10 @@ async fn a_project_app_is_built_with_team_rights_and_runs_nothing() {
     let build = NewBuild { git, ..NewBuild::default() };
     for (user, has_team) in [(&admin, true), (&limited, false)] {
         let queued = user.api().create_build("shop", &build).await.unwrap();
-        // Neither an older gitreceive nor the queue of apps gets it, although it is the oldest.
-        for queue in ["", "?queue=apps"] {
-            let other = api.create_build("other", &build).await.unwrap();
-            let claim = cluster.post(&format!("/build-claims{queue}"), "").await;
-            assert_eq!(claim.field("id"), other.id);
-            api.cancel_build("other", &other.id).await.unwrap();
-        }
+        // The queue of apps does not get it, although it is the oldest.
+        let other = api.create_build("other", &build).await.unwrap();
+        assert_eq!(api.claim_build_from(BuildQueue::Apps).await.unwrap().unwrap().id, other.id);
+        api.cancel_build("other", &other.id).await.unwrap();
         let claim = api.claim_build_from(BuildQueue::Projects).await.unwrap().unwrap();
         let requester = Requester::new(&format!("Bearer {}", claim.token), "unknown").unwrap();
         let holder = api.on_behalf_of(&requester);

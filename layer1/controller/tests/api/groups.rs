@@ -96,7 +96,7 @@ async fn a_group_stays_within_its_team() {
         409,
         "group leave",
     );
-    // An older controller moves the app without that check.
+    // Stored data may have an app that was moved without that check.
     server.sql("UPDATE apps SET team = 'default' WHERE team = 'bank'").await;
     assert_eq!(server.get("/apps/one").await.ok()["group"], Value::Null);
     assert_eq!(server.get("/groups/vault").await.ok()["members"], json!([]));

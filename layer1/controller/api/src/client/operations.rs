@@ -19,7 +19,7 @@ impl Client {
 
     /// An app's latest operations, the newest first.
     pub async fn operations(&self, app: &str) -> Result<Vec<Operation>, ClientError> {
-        self.http.get_json(&format!("{}?moves=true", path(&["apps", app, "operations"]))).await
+        self.http.get_json(&path(&["apps", app, "operations"])).await
     }
 
     pub async fn operation(&self, app: &str, id: &OperationId) -> Result<Operation, ClientError> {

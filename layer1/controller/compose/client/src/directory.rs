@@ -107,7 +107,7 @@ impl Directory {
     /// The mode that a mounted file keeps, instead of getting 644 or 755.
     pub(crate) fn unusual_mode(&self, metadata: &fs::Metadata) -> Option<u32> {
         // Git records only whether a file is executable. Group write permission is the usual umask of several
-        // distributions, and older controllers refuse a mode.
+        // distributions.
         let is_unusual =
             |mode: &u32| !self.is_confined && ![0o644, 0o755].contains(&(mode & !0o020));
         mode(metadata).filter(is_unusual)

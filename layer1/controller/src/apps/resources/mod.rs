@@ -220,7 +220,7 @@ async fn check_rotation(db: &impl GenericClient, resource: &Resource) -> Result<
     Ok(())
 }
 
-/// Keeps the single steps of older clients from interfering with an operation.
+/// Keeps the endpoints of single steps from interfering with an operation.
 async fn refuse_busy(db: &impl GenericClient, resource: &Resource) -> Result<()> {
     operations::refuse_busy(db, &Vec::from_iter(store::rows::text_of(resource.id.as_ref()))).await
 }

@@ -9,7 +9,7 @@ use controller_api::{
     App, DatabaseEngine, Operation, OperationKind, OperationRequest, OperationStatus, Provider,
     Resource, Role, Timestamp,
 };
-use kit_http::{ApiError, Json, Query};
+use kit_http::{ApiError, Json};
 use kit_ids::{AppId, OperationId, ResourceId};
 use kit_pg::GenericClient;
 use serde_json::json;
@@ -162,25 +162,17 @@ pub(crate) async fn queue_after(
     Ok(new.report)
 }
 
-#[derive(Debug, serde::Deserialize)]
-pub(crate) struct ListOptions {
-    #[serde(default)]
-    moves: bool,
-}
-
 /// `GET /apps/A/operations`
 pub(crate) async fn list(
     controller: Controller,
     caller: Caller,
     Path(app): Path<String>,
-    Query(ListOptions { moves }): Query<ListOptions>,
 ) -> Result<Json<Vec<Operation>>> {
     let client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let (found, visible) =
         (store::operations::of_app(&client, &app).await?, caller.visible(&client).await?);
-    let found = found.into_iter().filter(|operation| moves || operation.kind != Move);
-    Ok(Json(found.map(|operation| shown(&visible, operation)).collect()))
+    Ok(Json(found.into_iter().map(|operation| shown(&visible, operation)).collect()))
 }
 
 /// `GET /apps/A/operations/:id`

@@ -79,12 +79,6 @@ pub(super) async fn secure(
             database.password_teams.clear();
             kinds.push(Rotate);
         }
-        // An older worker would run both at once.
-        if kinds.len() > 1 && store::deployments::is_controller_updating(change).await? {
-            let text = "cannot move databases and rotate their passwords while the controller is being deployed: try \
-                 again afterwards";
-            return Err(ApiError::conflict(text).into());
-        }
         let mut earlier = None;
         for kind in kinds {
             let step = OperationRequest::for_resource(kind, &database.provider, &database.resource);

@@ -86,7 +86,7 @@ async fn apply(
     let current = backup_repository::find(&client).await?;
     // The storage may be slow, and connections are few.
     drop(client);
-    // A client of 0.5.0 does not know the field.
+    // A request that omits the field must not discard the repository and its password.
     update.settings.incremental |= current.is_some() && !update.settings.is_write_only();
     let is_moved = stored.as_ref().is_none_or(|it| {
         it.settings.location.trim_end_matches('/') != update.settings.location.trim_end_matches('/')

@@ -52,7 +52,7 @@ pub(crate) async fn create(
     };
     let Build { id, number, .. } = store::builds::insert(&change, &new, KEPT).await?;
     let token = auth::new_secret("claim_");
-    // Without an attempt left, not even an older controller queues the build when it is abandoned.
+    // Without an attempt left, the build is not queued when it is abandoned.
     store::builds::attach(&change, &id, &auth::digest(&token), recovery::MAX_ATTEMPTS).await?;
     store::builds::renew(&change, &id, claims::LEASE).await?;
     if let Some(commit) = &push.commit {

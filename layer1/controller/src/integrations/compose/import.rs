@@ -1,4 +1,4 @@
-//! The endpoints with which a client exports a project's definition, and with which the client of 0.5.0 imports it.
+//! The endpoints that export a project's definition, and that create and start a project from one.
 
 use std::collections::BTreeMap;
 

@@ -122,7 +122,7 @@ impl Link {
             None => None,
         };
         drop(client);
-        // An older controller can move a connected app to another team.
+        // In stored data, a connected app may have moved to another team.
         let Some(stored) = stored.filter(|stored| stored.team == app.team_name()) else {
             let text = "the app's team does not have the GitHub App any more: disconnect, and connect again";
             return Err(ApiError::conflict(text).into());

@@ -115,7 +115,6 @@ pub(super) fn rows() -> Vec<Row> {
             .takes::<api::OperationRequest>()
             .returns::<api::Operation>(),
         get("/apps/{app}/operations", App(Viewer), Unaudited, Cheap, operations::list, "List an app's operations")
-            .query::<bool>("moves", "Include the kind `move`, which clients up to 0.4.0 cannot decode.")
             .returns::<Vec<api::Operation>>(),
         get("/apps/{app}/operations/{id}", App(Viewer), Unaudited, Cheap, operations::get, "Get an operation")
             .note("To follow it, poll until its status is not `running`.")

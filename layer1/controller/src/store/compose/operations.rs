@@ -8,7 +8,7 @@ use kit_pg::{Json, Row};
 use serde::{Deserialize, Serialize};
 
 use super::Target;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::store::change::Change;
 use crate::store::delegation::Principal;
 use crate::store::encryption::columns::COMPOSE_REQUEST;
@@ -33,6 +33,7 @@ pub(in crate::store) const IS_WAITING: &str = "task ->> 'kind' = 'compose' AND E
 /// What an operation has to do. It never changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Order {
+    /// Operations that 0.5.0 or 0.6.0 has stored may have it under another name.
     #[serde(alias = "partial_action", alias = "one_off_action", alias = "options_action")]
     pub(crate) action: ComposeAction,
     /// It is empty for `down`.
@@ -167,26 +168,9 @@ pub(crate) async fn insert(
            WHERE group_id = $2::text::uuid ORDER BY created_at DESC OFFSET $8)) \
          INSERT INTO compose_operations (id, group_id, team, principal, report, request, progress) \
          VALUES ($1::text::uuid, $2::text::uuid, $3, $4, $5, $6, $7)";
-    let mut request = serde_json::to_value(order).map_err(|error| Error::internal(&error))?;
-    // A worker of 0.5.0 would ignore these options. It cannot read this name, and returns the task to the queue.
-    if !(order.options.recreated.is_empty() && order.options.scaled.is_empty())
-        && let Some(fields) = request.as_object_mut()
-        && let Some(action) = fields.remove("action")
-    {
-        fields.insert("options_action".to_owned(), action);
-    }
-    // A worker of 0.4.0 would change all services, and one of 0.5.0 would skip those in `one_off`. They cannot read
-    // these names, and return the task to the queue.
-    if let Some(partial) = &order.target.partial
-        && let Some(fields) = request.as_object_mut()
-        && let Some(action) = fields.remove("action")
-    {
-        let name = if partial.one_off.is_empty() { "partial_action" } else { "one_off_action" };
-        fields.insert(name.to_owned(), action);
-    }
     let values = params! {
         new.report.id.as_str(), rows::text_of(new.group.as_ref()), team, Json(&new.principal), Json(&new.report),
-        COMPOSE_REQUEST.encrypt(change, &request)?, Json(&new.progress), KEPT - 1,
+        COMPOSE_REQUEST.encrypt(change, order)?, Json(&new.progress), KEPT - 1,
     };
     execute(change.tx(), query, values).await
 }

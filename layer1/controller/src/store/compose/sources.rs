@@ -42,7 +42,7 @@ pub(crate) async fn put(
 }
 
 /// Gives a revision the source of the operation that has completed it, and deletes those of expired revisions. An
-/// operation that an older controller has started has none.
+/// operation that was stored before 0.5.0 has none.
 pub(crate) async fn keep(
     change: &Change<'_>,
     (group, number): (&GroupId, u32),

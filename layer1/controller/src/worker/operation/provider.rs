@@ -120,7 +120,7 @@ impl Run<'_> {
         Ok(placement)
     }
 
-    /// Takes a resource that is attached but not in use, as older clients leave one after a failed deployment.
+    /// Takes a resource that is attached but not in use, as the endpoint that only provisions leaves one.
     async fn reuse(&mut self, app: &App, provider: &Provider) -> Result<bool> {
         let mut client = self.worker.client().await?;
         let change = self.begin(&mut client).await?;

@@ -258,13 +258,11 @@ async fn a_repeated_request_joins_and_a_conflicting_one_is_refused() {
     let usage = cluster.get(&format!("{}/usage", world.path())).await;
     assert!(usage.field("problem").starts_with("an operation (rotate) is running"));
 
-    // The first condition is that of the workers of earlier versions.
     let client = cluster.database.pool().client().await.unwrap();
     let count = async |condition: &str| {
         let query = format!("SELECT 1 FROM worker_jobs WHERE {condition}");
         client.query(&query, &[]).await.unwrap().len()
     };
-    assert_eq!(count("task ->> 'kind' = 'operation' AND run_at <= clock_timestamp()").await, 0);
 
     // The later task is claimed only after the held one was passed over.
     let later = r#"{"kind": "blob_cleanup", "files": []}"#;

@@ -113,9 +113,7 @@ async fn a_database_leaves_the_shared_server_and_is_upgraded() {
     );
     assert_moved(&world, &new.1, &other).await;
 
-    // Clients of 0.4.0 cannot decode the kind.
     assert_eq!(cluster.api().operations(&world.owner).await.unwrap().len(), 4);
-    assert_eq!(cluster.get(&format!("/apps/{}/operations", world.owner)).await.ok(), json!([]));
 }
 
 #[tokio::test]

@@ -246,15 +246,7 @@ async fn enqueue(change: Change<'_>, new: Unfinished) -> Result<Restore> {
     }
     store::restores::insert(&change, &new).await?;
     let Restore { id, team, target, from, only, replace, .. } = report;
-    let task = match report.undoes {
-        Some(_) => Task::RestoreUndo { id: id.clone() },
-        None if !report.origin.is_backup() => Task::Creation { id: id.clone() },
-        None if is_recovery || progress.snapshot.is_some() => {
-            Task::SnapshotRestore { id: id.clone() }
-        }
-        None => Task::Restore { id: id.clone() },
-    };
-    queue::add_copy(&change, &task, team).await?;
+    queue::add_copy(&change, &Task::Restore { id: id.clone() }, team).await?;
     audit::note("restore", id);
     audit::note("from", from);
     audit::note("target", target);
