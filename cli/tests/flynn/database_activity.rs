@@ -33,18 +33,14 @@ async fn what_a_database_lacks_is_refused_with_the_next_step() {
 }
 
 #[tokio::test]
-async fn an_outdated_server_does_not_revive_a_removed_read_only_password() {
+async fn a_removed_read_only_password_is_not_revived() {
     let demo = Demo::start().await;
     demo.add_database("demo", "postgres").await;
-    let (_, server) = demo.team_server("default", "17").await;
+    demo.team_server("default", "17").await;
     demo.succeeds("-a demo pg move -y").await;
     let url = demo.succeeds("-a demo pg read-only add").await.out;
-    server.disable_salts();
     assert_eq!(demo.succeeds("-a demo pg read-only add").await.out, url);
     demo.succeeds("-a demo pg read-only remove").await;
-    let refused = demo.flynn("-a demo pg read-only add").await;
-    for step in ["`flynn-host update --restart-database`", "`flynn pg credentials rotate`"] {
-        assert!(refused.status == 1 && refused.err.contains(step), "{refused:?}");
-    }
     assert_eq!(demo.flynn("-a demo pg url --read-only").await.status, 1);
+    assert_ne!(demo.succeeds("-a demo pg read-only add").await.out, url);
 }

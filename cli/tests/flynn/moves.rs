@@ -18,7 +18,7 @@ async fn all_databases_leave_the_shared_server_and_one_is_upgraded() {
     let output = user.flynn("resource move-shared --dry-run").await;
     assert!(output.status == 0 && output.out.lines().count() == 3, "{output:?}");
 
-    cluster.provider("postgres").fail_next(Call::Dump, ApiError::validation_plain("damaged"));
+    cluster.provider("postgres").fail_next(Call::Export, ApiError::validation_plain("damaged"));
     let output = user.flynn("resource move-shared").await;
     assert!(output.status == 1 && output.err.contains("1 of 2 moves failed: blog"), "{output:?}");
     assert_eq!(server_of("blog").await, "postgres");
@@ -40,8 +40,6 @@ async fn a_move_is_rehearsed_canceled_and_undone() {
     assert_eq!(user.flynn("-a shop resource add postgres").await.status, 0);
     let server = async || cluster.env("shop").await["FLYNN_POSTGRES"].clone();
     let (name, target) = cluster.team_server("default", "17").await;
-    cluster.provider("postgres").set_stream_format(1);
-    target.set_stream_format(1);
     let output = user.flynn("-a shop pg move --dry-run --max-pause 1m").await;
     assert!(output.status == 0 && output.err.contains("Expect a pause of about"), "{output:?}");
     let listed = user.flynn("-a shop resource operations").await;

@@ -81,7 +81,7 @@ async fn one_request_moves_the_database_and_then_rotates_its_password() {
     let setup = Setup::start().await;
     let api = setup.cluster.api();
     let known = setup.password().await;
-    let pause = setup.old.pause_before(Call::Dump);
+    let pause = setup.old.pause_before(Call::Export);
     let moved = setup.cluster.put("/apps/shop/team", r#"{"team": "new"}"#).await.ok();
     let moved: controller_api::MovedApp = serde_json::from_value(moved).unwrap();
     assert_eq!(moved.exposed, []);
@@ -109,7 +109,7 @@ async fn one_request_moves_the_database_and_then_rotates_its_password() {
 async fn the_password_is_rotated_even_if_the_database_cannot_move() {
     let setup = Setup::start().await;
     let known = setup.password().await;
-    setup.old.fail_next(Call::Dump, ApiError::validation_plain("damaged"));
+    setup.old.fail_next(Call::Export, ApiError::validation_plain("damaged"));
     let output =
         setup.user.flynn("-a shop team move new --move-databases --rotate-passwords").await;
     assert!(output.status == 1 && output.err.contains("damaged"), "{output:?}");

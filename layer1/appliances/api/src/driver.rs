@@ -43,7 +43,7 @@ pub struct ClusterState {
     /// The last failover, or the last new sync if there was none.
     #[serde(skip_serializing_if = "is_default")]
     pub change: Option<Change>,
-    /// Identifies the data. It changes only when a peer without data becomes the primary. Older drivers omit it.
+    /// Identifies the data. It changes only when a peer without data becomes the primary. Old states lack it.
     #[serde(skip_serializing_if = "is_default")]
     pub origin: Option<String>,
 }
@@ -122,16 +122,16 @@ pub struct DatabaseStatus {
     /// Set by a replica that knows it has caught up, for engines without a `synced_downstream`.
     #[serde(skip_serializing_if = "is_default")]
     pub caught_up: bool,
-    /// Whether the volume has a complete, possibly outdated copy of the data. Older drivers omit it.
+    /// Whether the volume has a complete, possibly outdated copy of the data. `None` until it is known.
     #[serde(skip_serializing_if = "is_default")]
     pub has_data: Option<bool>,
-    /// The version of the server's program, such as `17.6`. Older drivers omit it.
+    /// The version of the server's program, such as `17.6`.
     #[serde(skip_serializing_if = "is_default")]
     pub version: String,
     /// A later release of the same major version, which the server installs when it restarts.
     #[serde(skip_serializing_if = "is_default")]
     pub newer_version: String,
-    /// What the running server has for the settings that can be changed. Older drivers omit it.
+    /// What the running server has for the settings that can be changed.
     #[serde(skip_serializing_if = "is_default")]
     pub settings: crate::settings::Values,
     /// How many seconds ago the kernel last killed a process of the job for lack of memory.
@@ -157,8 +157,7 @@ pub struct DatabaseConfig {
 pub struct DiskSpace {
     /// The bytes that can be written before the server restricts its databases.
     pub usable: u64,
-    /// The bytes that have to be freed before it lifts the restrictions. Version 0.5.0 does not report them.
-    #[serde(default)]
+    /// The bytes that have to be freed before it lifts the restrictions.
     pub missing: u64,
 }
 

@@ -39,7 +39,6 @@ const RESTORES: usize = 16;
 
 #[derive(Debug, Deserialize)]
 struct Requester {
-    /// Older controllers send none.
     #[serde(default)]
     team: String,
     /// The server that had the database. By default it is the platform's.

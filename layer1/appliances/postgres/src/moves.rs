@@ -223,13 +223,12 @@ impl<'a> Server<'a> {
 
     async fn check(&self, source: &Inventory) -> Result<Inventory> {
         let query = format!(
-            "SELECT sum(pg_database_size(oid))::bigint, {MAJOR_VERSION}, ARRAY( \
-               SELECT name::text FROM pg_available_extension_versions WHERE trusted OR NOT superuser) \
-             FROM pg_database WHERE datname <> $1"
+            "SELECT {MAJOR_VERSION}, ARRAY( \
+               SELECT name::text FROM pg_available_extension_versions WHERE trusted OR NOT superuser)"
         );
-        let row = rows(&self.client, &query, &[&self.database.name]).await?.pop();
+        let row = rows(&self.client, &query, &[]).await?.pop();
         let row = row.ok_or_else(missing)?;
-        let (version, available): (i32, Vec<String>) = (row.get(1), row.get(2));
+        let (version, available): (i32, Vec<String>) = (row.get(0), row.get(1));
         let lacking = source.extensions.iter().filter(|name| !available.contains(*name));
         let mut obstacles = Vec::from_iter(lacking.map(|name| {
             format!(
@@ -242,8 +241,7 @@ impl<'a> Server<'a> {
                 source.minimum_version
             ));
         }
-        let bytes = row.get::<_, i64>(0).unsigned_abs();
-        Ok(Inventory { bytes, obstacles, ..Inventory::default() })
+        Ok(Inventory { obstacles, ..Inventory::default() })
     }
 
     /// The limit also keeps out other roles, but not the superuser. A session of the owner can lift it before it is

@@ -108,7 +108,7 @@ impl Provider for Provisioner {
     }
 
     async fn create(&self, creation: &Creation) -> Result<Provisioned> {
-        // The platform's server may run an earlier release again after a rollback, which has no other locale.
+        // On the platform's server, new databases have the same locale as the existing ones.
         let default = self.config.is_team_server.then_some(Locale::TEAM_DEFAULT);
         let locale = Locale::parse(creation.locale.as_deref().or(default))?;
         self.create_database(&creation.database, creation.platform, &locale).await?;

@@ -216,7 +216,7 @@ pub trait Provider: Send + Sync + 'static {
     }
 
     /// The version of the stream of [`export`](Self::export) and [`import`](Self::import), or 0 without them. A move
-    /// between providers with different versions uses a dump.
+    /// between providers with different versions is refused.
     fn stream_format(&self) -> u32 {
         0
     }

@@ -104,41 +104,35 @@ async fn discoverd_with_stand_in(tasks: &Tasks, status: Value) -> discoverd_api:
 
 #[tokio::test]
 async fn an_empty_server_continues_alone_only_after_the_data_is_given_up() {
-    // Older drivers do not report whether they have data.
-    for status in
-        [json!({"database": {"has_data": false}}), json!({"peer": {"role": "unassigned"}})]
-    {
-        let (tasks, database) = (Tasks::root("test"), TestDatabase::create().await);
-        let mut config = config(&database);
-        config.discoverd = Some(discoverd_with_stand_in(&tasks, status).await);
-        let http = client(&controller::start(config, &tasks).await.unwrap(), KEY);
-        let call = async |method, path: &str, body: Value| {
-            send(&http, Request::new(method, path).json(&body).unwrap()).await
-        };
-        let is_ready = async || call(Method::GET, "/apps", Value::Null).await.status == 200;
-        fixture::eventually("the controller is ready", is_ready).await;
-        let app = call(Method::POST, "/apps", json!({"name": "cache"})).await.json()["id"].take();
-        let release =
-            call(Method::POST, "/releases", json!({"app_id": app})).await.json()["id"].take();
-        let id = |host: u8| format!("0f0e0d0c-1111-4222-8333-00000000000{host}");
-        for host in [1, 2] {
-            let volume = json!({
-                "id": id(host), "host_id": format!("host{host}"), "type": "data", "state": "created", "app": app,
-                "release": release, "job_type": "redis", "path": "/data",
-            });
-            assert_eq!(call(Method::PUT, "/volumes/x", volume).await.status, 200);
-        }
-        let alone = async || {
-            call(Method::POST, "/databases/cache/alone", json!({"accept_loss": true})).await
-        };
-        let refused = alone().await;
-        assert_eq!(refused.status, 409);
-        assert!(refused.body.contains(&format!("in volume {} on host2.", id(2))), "{refused:?}");
-        call(Method::PUT, "/apps/cache/volumes/x/decommission", json!({"id": id(2)})).await;
-        assert_eq!(alone().await.status, 200);
-        let query = "SELECT teams FROM audit_entries WHERE request = 'POST /databases/cache/alone'";
-        let entry = database.pool().client().await.unwrap().query_one(query, &[]).await.unwrap();
-        assert_eq!(entry.get::<_, Vec<String>>("teams"), ["default"]);
-        tasks.shutdown(DEADLINE).await;
+    let status = json!({"database": {"has_data": false}});
+    let (tasks, database) = (Tasks::root("test"), TestDatabase::create().await);
+    let mut config = config(&database);
+    config.discoverd = Some(discoverd_with_stand_in(&tasks, status).await);
+    let http = client(&controller::start(config, &tasks).await.unwrap(), KEY);
+    let call = async |method, path: &str, body: Value| {
+        send(&http, Request::new(method, path).json(&body).unwrap()).await
+    };
+    let is_ready = async || call(Method::GET, "/apps", Value::Null).await.status == 200;
+    fixture::eventually("the controller is ready", is_ready).await;
+    let app = call(Method::POST, "/apps", json!({"name": "cache"})).await.json()["id"].take();
+    let release = call(Method::POST, "/releases", json!({"app_id": app})).await.json()["id"].take();
+    let id = |host: u8| format!("0f0e0d0c-1111-4222-8333-00000000000{host}");
+    for host in [1, 2] {
+        let volume = json!({
+            "id": id(host), "host_id": format!("host{host}"), "type": "data", "state": "created", "app": app,
+            "release": release, "job_type": "redis", "path": "/data",
+        });
+        assert_eq!(call(Method::PUT, "/volumes/x", volume).await.status, 200);
     }
+    let alone =
+        async || call(Method::POST, "/databases/cache/alone", json!({"accept_loss": true})).await;
+    let refused = alone().await;
+    assert_eq!(refused.status, 409);
+    assert!(refused.body.contains(&format!("in volume {} on host2.", id(2))), "{refused:?}");
+    call(Method::PUT, "/apps/cache/volumes/x/decommission", json!({"id": id(2)})).await;
+    assert_eq!(alone().await.status, 200);
+    let query = "SELECT teams FROM audit_entries WHERE request = 'POST /databases/cache/alone'";
+    let entry = database.pool().client().await.unwrap().query_one(query, &[]).await.unwrap();
+    assert_eq!(entry.get::<_, Vec<String>>("teams"), ["default"]);
+    tasks.shutdown(DEADLINE).await;
 }

@@ -13,8 +13,6 @@ async fn server_in_use(shop: &Shop) -> String {
 async fn a_move_is_rehearsed_canceled_and_completed() {
     let shop = Shop::start().await;
     let Shop { site, admin, database, .. } = &shop;
-    site.cluster.provider("postgres").set_stream_format(1);
-    shop.provider.set_stream_format(1);
     let start = form(&admin.get(database).await, "/move");
     let deployer = site.login("bob", "deployer", On::App("shop")).await;
     assert!(!deployer.get(database).await.attributes("action").contains(&start));

@@ -115,23 +115,6 @@ async fn a_deployer_sees_and_closes_sessions() {
 }
 
 #[tokio::test]
-async fn an_outdated_server_refuses_a_read_only_login() {
-    let site = Site::start().await;
-    let cluster = &site.cluster;
-    cluster.app("shop").await;
-    let browser = site.login("ada", "admin", On::App("shop")).await;
-    browser.post("/apps/shop/data/providers/postgres", &[]).await;
-    cluster.team_server("default", "17").await.1.disable_salts();
-    let api = cluster.api();
-    let id = api.app_resources("shop").await.unwrap().remove(0).id.unwrap();
-    let request = OperationRequest::for_resource(OperationKind::Move, "postgres", &id);
-    let started = api.start_operation("shop", &request).await.unwrap();
-    assert_eq!(api.follow_operation(started, |_| {}).await.unwrap().error, None);
-    let refused = browser.post(&format!("/apps/shop/data/databases/{id}/read-only/add"), &[]).await;
-    assert!(refused.body.contains("flynn-host update --restart-database"), "{refused:?}");
-}
-
-#[tokio::test]
 async fn a_running_operation_is_listed_and_an_admin_cancels_it() {
     let site = Site::start().await;
     site.cluster.app("shop").await;

@@ -149,7 +149,7 @@ async fn the_pages_of_database_servers_render() {
     visit(site, &admin, "nearly-full", &[server, database, &check]).await;
 
     let (_, target) = cluster.team_server("default", "18").await;
-    let loading = target.pause_before(Call::Restore);
+    let loading = target.pause_before(Call::Import);
     admin.post(&format!("{database}/move"), &[("version", "18")]).await;
     loading.reached().await;
     let has_progress = async || admin.get(database).await.body.contains("move-progress");

@@ -138,13 +138,7 @@ impl ProviderClient {
         resource: &Provisioned,
         salt: u64,
     ) -> Result<(), ClientError> {
-        match self.login(resource, LoginRequest::RestoreReadOnly { salt }).await {
-            // A provider of version 0.5.0 rejects the request, and creates every login without a salt.
-            Err(error) if salt == 0 && error.api().is_some_and(|it| it.status() == 400) => {
-                self.login(resource, LoginRequest::AddReadOnly).await.map(drop)
-            }
-            restored => restored.map(drop),
-        }
+        self.login(resource, LoginRequest::RestoreReadOnly { salt }).await.map(drop)
     }
 
     /// Returns the resource with its new variables.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub enum MoveStep {
     /// Describes the database without reading its rows.
     Inspect,
-    /// Lists the obstacles to storing such a database on this server. The result has the size of all its databases.
+    /// Lists the obstacles to storing such a database on this server.
     Check(Inventory),
     /// Locks all apps out, and returns when none can commit any more. The database can still be dumped and inspected.
     Lock,
@@ -66,7 +66,7 @@ pub struct Inventory {
     pub contents: BTreeMap<String, String>,
     /// Whether `contents` has every kind of object. Otherwise only a restore's warnings reveal a skipped one.
     pub lists_all_objects: bool,
-    /// The version of the stream that its provider exports and imports, or 0 if it has only dumps.
+    /// The version of the stream that its provider exports and imports. Both servers of a move need the same.
     pub stream_format: u32,
 }
 

@@ -10,7 +10,6 @@ use tokio::sync::Mutex;
 
 use super::archive::Kind;
 use super::{LONG_COMMAND, MongoDb, dump, reader, restore, size};
-use crate::extjson::integer;
 use crate::users;
 use crate::wire::{self, Connection, Cursor};
 
@@ -25,8 +24,6 @@ impl MongoDb {
     ) -> Result<Inventory> {
         let mut inventory = Inventory::default();
         if let MoveStep::Check(_) = step {
-            let all = self.admin().await?.admin(json!({"listDatabases": 1})).await?;
-            inventory.bytes = integer(&all["totalSize"]).unwrap_or(0).unsigned_abs();
             return Ok(inventory);
         }
         let (mut admin, database) = self.open(resource).await?;

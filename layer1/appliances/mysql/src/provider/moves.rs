@@ -32,14 +32,7 @@ impl Databases {
         let (id, database) = (&resource.id, Database::from_resource(resource, "MYSQL_PWD")?);
         match step {
             MoveStep::Inspect => return self.inspect(id, &database).await,
-            MoveStep::Check(_) => {
-                let query = format!(
-                    "SELECT SUM({SIZE}) FROM flynn.resources r WHERE name <> '{}'",
-                    database.name
-                );
-                let bytes = self.connect().await?.row(&query).await?.at(0).parse().unwrap_or(0);
-                return Ok(Inventory { bytes, ..Inventory::default() });
-            }
+            MoveStep::Check(_) => return Ok(Inventory::default()),
             MoveStep::Checksum => {
                 let inventory = self.inspect(id, &database).await?;
                 // In a rehearsal, the app is not locked out.

@@ -9,7 +9,7 @@ use crate::accounts::READER;
 use crate::wire::Connection;
 
 const CONNECTIONS: u16 = 20;
-/// The first login creates it, with a statement that also reaches replicas of an earlier version.
+/// The first login creates it, so a data directory may lack it.
 const SALTS: &str = "flynn.read_only_salts";
 /// The server's error for a table that does not exist.
 const NO_SUCH_TABLE: u16 = 1146;

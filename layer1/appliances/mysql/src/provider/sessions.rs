@@ -47,12 +47,7 @@ impl Databases {
     /// A statement counts for its session's default database, which only a user with privileges on it can select.
     pub(super) async fn list_slow_queries(&self, id: &str) -> Result<Vec<SlowQuery>> {
         let mut server = self.connect().await?;
-        let database = find(&mut server, id, "name, @@performance_schema").await?;
-        if database.at(1) != "1" {
-            return Err(ApiError::conflict(
-                "the server collects no statistics yet: run `flynn-host update --restart-database`",
-            ));
-        }
+        let database = find(&mut server, id, "name").await?;
         // The timers count picoseconds.
         let query = format!(
             "SELECT LEFT(digest_text, {}), count_star, sum_timer_wait / 1e9, max_timer_wait / 1e9 FROM {STATISTICS} \

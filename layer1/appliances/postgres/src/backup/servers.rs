@@ -87,11 +87,7 @@ impl Servers {
     async fn refresh(&self) -> Result<(), BackupError> {
         let Some(controller) = &self.platform.config.controller else { return Ok(()) };
         let _alone = self.refreshing.lock().await;
-        let mut listed = match controller.team_servers().await {
-            // An older controller has no such servers.
-            Err(error) if error.is_not_found() && self.teams.lock().is_empty() => Vec::new(),
-            listed => listed?,
-        };
+        let mut listed = controller.team_servers().await?;
         listed.retain(|server| server.provider == POSTGRES && server.kind != ServerKind::Previews);
         let known: Vec<String> = self.teams.lock().keys().cloned().collect();
         for name in known.iter().filter(|name| listed.iter().all(|it| it.name != **name)) {

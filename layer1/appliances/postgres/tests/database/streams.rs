@@ -114,7 +114,7 @@ async fn awkward_data_is_streamed_exactly_and_a_changed_row_is_found() {
     let copied = privileges(&copy).await;
     assert_eq!(Vec::from_iter(copied.symmetric_difference(&granted)), [""; 0]);
 
-    // A server of 0.5.0 sends a dump instead, and an undo reopens the removed source.
+    // A dump keeps the database's comment too, and so does an undo that reopens the removed source.
     let small = server.create().await;
     let name = &small.env["PGDATABASE"];
     run(&small, &format!("CREATE TABLE t (); COMMENT ON DATABASE \"{name}\" IS '$$ 5%'")).await;

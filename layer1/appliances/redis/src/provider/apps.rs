@@ -172,14 +172,8 @@ impl Apps {
     pub(super) async fn change_env(&self, name: &Name, change: &EnvChange) -> Result<()> {
         let deadline = tokio::time::Instant::now() + TIMEOUT;
         self.controller.wait_for_running_deployment(name.app(), deadline).await.map_err(failed)?;
-        let mut deployment = match self.controller.change_env(name.app(), change).await {
-            Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
-                return Err(ApiError::conflict(
-                    "the controller is being updated: try again when the update has finished",
-                ));
-            }
-            changed => changed.map_err(failed)?.deployment,
-        };
+        let changed = self.controller.change_env(name.app(), change).await;
+        let mut deployment = changed.map_err(failed)?.deployment;
         while let (None, Some(id)) = (deployment.finished_at, deployment.id.clone()) {
             tokio::time::sleep(POLL_INTERVAL * 2).await;
             deployment = self.controller.deployment(&id).await.map_err(failed)?;

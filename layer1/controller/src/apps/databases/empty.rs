@@ -9,9 +9,9 @@ use crate::error::{Error, Result};
 use crate::state::Controller;
 use crate::store;
 
-/// Whether the server has never received the data. An older driver shows it only by having no role.
+/// Whether the server has never received the data.
 pub(super) fn is_empty(status: &Status) -> bool {
-    status.database.has_data.map_or(status.peer.role == "unassigned", |has_data| !has_data)
+    status.database.has_data == Some(false)
 }
 
 /// Fails unless an operator has decommissioned the volumes of all other servers of the chain.

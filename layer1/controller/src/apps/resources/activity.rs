@@ -71,7 +71,7 @@ pub(crate) async fn slow_queries(
         .map_err(|error| failed(&provider, &error))
 }
 
-/// A provider's error for the client. An operator's provider, or one that is not updated yet, lacks these requests.
+/// A provider's error for the client. An operator's provider may lack these requests.
 pub(super) fn failed(provider: &Provider, error: &ClientError) -> Error {
     if is_unsupported(error) {
         return Error::invalid(format!(

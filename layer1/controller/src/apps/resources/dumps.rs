@@ -110,7 +110,7 @@ pub(crate) async fn load(
         client.load(&resource, clean, |request| request.body_stream(body.into_data_stream())).await;
     if transfer.as_ref().is_err_and(is_unsupported) {
         return Err(Error::invalid(format!(
-            "provider {} cannot restore a dump in place: if the cluster is being updated, try again afterwards",
+            "provider {} cannot restore a dump in place",
             provider.name
         )));
     }

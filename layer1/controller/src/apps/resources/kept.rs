@@ -261,11 +261,7 @@ async fn reserve(
 
 fn failed(provider: &Provider, error: &ClientError) -> Error {
     if is_unsupported(error) {
-        return Error::invalid(format!(
-            "provider {} cannot purge a copy. If its server is not updated yet, ask a cluster admin to run `flynn-host \
-             update --restart-database`",
-            provider.name
-        ));
+        return Error::invalid(format!("provider {} cannot purge a copy", provider.name));
     }
     forwarded(provider, error).into()
 }

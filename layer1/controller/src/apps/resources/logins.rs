@@ -7,7 +7,7 @@ use controller_api::{
     DatabaseEngine, DatabaseLogin, LoginUrls, Provider, ProviderDescription, Resource,
     ResourceUrls, Role,
 };
-use kit_http::{ClientError, Json};
+use kit_http::Json;
 
 use super::rights::Need;
 use super::servers::variables::is_generated;
@@ -124,39 +124,7 @@ async fn change_reader(
     }
     // A move has already copied whether the login exists.
     refuse_busy(&controller.client().await?, &resource).await?;
-    if change == LoginRequest::AddReadOnly
-        && request(controller, &provider, &resource, LoginRequest::GetReadOnly).await?.is_none()
-    {
-        return create_reader(controller, &provider, &resource).await;
-    }
     request(controller, &provider, &resource, change).await.map(drop)
-}
-
-/// Sends the salt, which a server that still runs version 0.5.0 rejects. `AddReadOnly` would succeed there, with the
-/// password of a removed login.
-async fn create_reader(
-    controller: &Controller,
-    provider: &Provider,
-    resource: &Resource,
-) -> Result<()> {
-    let client = provisioning::client(controller, provider).await?;
-    let salt = rand::random::<u64>().max(1);
-    match client.restore_read_only_login(&resource.provisioned(), salt).await {
-        Err(error) if is_salt_rejected(&error) => {
-            let command = engine_with_readers(provider).ok_or(Error::NotFound)?.command;
-            Err(Error::invalid(format!(
-                "cannot add a read-only login: the database's server runs an older version, which would reuse the \
-                 password of a removed login. Ask a cluster admin to run `flynn-host update --restart-database`. On \
-                 the older version, only `flynn {command} credentials rotate` changes a read-only password"
-            )))
-        }
-        created => created.map_err(|error| activity::failed(provider, &error)),
-    }
-}
-
-/// A provider of version 0.5.0 cannot parse a request with a salt.
-pub(crate) fn is_salt_rejected(error: &ClientError) -> bool {
-    error.api().is_some_and(|it| it.status() == 400)
 }
 
 async fn can_have_reader(

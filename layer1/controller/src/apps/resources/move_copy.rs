@@ -12,7 +12,7 @@ pub(crate) enum CopyPhase {
     /// The source sends its data.
     #[default]
     Transfer,
-    /// The target has all data. It builds the indexes, and first loads the rows if they came as a dump.
+    /// The target has all data, and builds the indexes.
     Build,
     /// The target collects statistics, and is compared with the source.
     Compare,
@@ -54,12 +54,6 @@ pub(crate) async fn copy(
     }
 }
 
-/// Whether both servers have the same stream. Otherwise the copy is a dump, which never yields to the app.
-pub(crate) async fn can_stream(source: &Inventory, target: &Endpoint) -> Result<bool, ClientError> {
-    let format = source.stream_format;
-    Ok(format != 0 && step(target, MoveStep::Inspect).await?.stream_format == format)
-}
-
 async fn copy_and_compare(
     source: &Endpoint,
     target: &Endpoint,
@@ -67,7 +61,6 @@ async fn copy_and_compare(
     mode: CopyMode,
     progress: &watch::Sender<CopyProgress>,
 ) -> Result<Copied, ClientError> {
-    let is_streamed = can_stream(&inventory, target).await?;
     let enter = |phase| progress.send_modify(|it| it.phase = phase);
     let counter = progress.clone();
     let count = move |bytes: Option<usize>| {
@@ -91,23 +84,14 @@ async fn copy_and_compare(
     let check = |warnings: Vec<String>, is_fatal: bool| {
         if is_fatal && !warnings.is_empty() { Err(Stop::Problems(warnings)) } else { Ok(warnings) }
     };
-    let compared = async {
-        if is_streamed {
-            let load = async {
-                let (skipped, warnings) = relay::stream(source, target, mode, count).await?;
-                check(skipped, true)?;
-                let warnings = check(warnings, !inventory.lists_all_objects)?;
-                Ok::<_, Stop>((read_copy().await?, warnings))
-            };
-            return tokio::try_join!(async { read_source().await.map_err(Stop::Failed) }, load);
-        }
-        let (skipped, restore) = relay::upload(source, target, count).await?;
+    let load = async {
+        let (skipped, warnings) = relay::stream(source, target, mode, count).await?;
         check(skipped, true)?;
-        let warnings = check(restore.finish(|_| {}).await?, !inventory.lists_all_objects)?;
-        let (original, copy) = tokio::try_join!(read_source(), read_copy())?;
-        Ok((original, (copy, warnings)))
+        let warnings = check(warnings, !inventory.lists_all_objects)?;
+        Ok::<_, Stop>((read_copy().await?, warnings))
     };
-    let (original, (copy, warnings)) = match compared.await {
+    let compared = tokio::try_join!(async { read_source().await.map_err(Stop::Failed) }, load);
+    let (original, (copy, warnings)) = match compared {
         Ok(compared) => compared,
         Err(Stop::Problems(problems)) => return Ok(Copied { problems, ..Copied::default() }),
         Err(Stop::Failed(error)) => return Err(error),

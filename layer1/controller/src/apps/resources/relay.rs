@@ -25,20 +25,19 @@ pub(crate) struct Endpoint {
 /// The warnings of a dump or export, or why it failed.
 type SourceResult = Arc<Mutex<Result<Vec<String>, ClientError>>>;
 
-/// Returns when the target has the whole dump: the dump's warnings, and the running restore. `count` gets the size of
-/// each piece, and `None` after the last.
+/// Returns when the target has the whole dump: the dump's warnings, and the running restore.
 pub(crate) async fn upload(
     source: &Endpoint,
     target: &Endpoint,
-    count: impl Fn(Option<usize>) + Send + 'static,
 ) -> Result<(Vec<String>, Transfer), ClientError> {
     check_space(source, target).await?;
-    let (data, dumped) = forward(source.client.dump(&source.resource).await?, count);
+    let (data, dumped) = forward(source.client.dump(&source.resource).await?, |_| {});
     let restore = target.client.restore(&target.resource, |it| it.body_stream(data)).await;
     Ok((take(&dumped)?, restore?))
 }
 
 /// Like [`upload`], but the target loads the data as it arrives. Returns the warnings of the export and of the import.
+/// `count` gets the size of each piece, and `None` after the last.
 pub(crate) async fn stream(
     source: &Endpoint,
     target: &Endpoint,
@@ -102,7 +101,7 @@ pub(crate) fn events(
     source: Endpoint,
     target: Endpoint,
 ) -> BoxStream<'static, Result<Event, ClientError>> {
-    let uploading = Box::pin(async move { upload(&source, &target, |_| {}).await });
+    let uploading = Box::pin(async move { upload(&source, &target).await });
     let parts = stream::unfold(Some(uploading), |uploading| async move {
         let mut uploading = uploading?;
         let Ok(uploaded) = tokio::time::timeout(HEARTBEAT, &mut uploading).await else {

@@ -70,7 +70,7 @@ impl Run<'_> {
         let copy = async {
             let (dumped, restore) = match origin.url == located.url {
                 true => (Vec::new(), target.client.copy(&target.resource, &source.resource).await?),
-                false => relay::upload(&source, &target, |_| {}).await?,
+                false => relay::upload(&source, &target).await?,
             };
             Ok::<_, ClientError>([dumped, restore.finish(|_| {}).await?].concat())
         };

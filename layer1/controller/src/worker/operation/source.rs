@@ -12,10 +12,10 @@ use kit_units::Bytes;
 use super::call::{CallError, Effect};
 use super::{Cancel, Definition, Failure, Next, RETRIES, Run, Step, Unfinished, stage};
 use crate::apps::resources::completeness::Completeness;
+use crate::apps::resources::provisioning;
 use crate::apps::resources::relay::Endpoint;
 use crate::apps::resources::servers::{self, growth};
 use crate::apps::resources::source_url::SourceUrl;
-use crate::apps::resources::{is_unsupported, provisioning};
 use crate::error::{Error, Result};
 use crate::store;
 use crate::store::operations::Stage;
@@ -187,11 +187,6 @@ impl Run<'_> {
 fn failure(provider: &Provider, error: &ClientError) -> Failure {
     let CallError { effect, cause } = CallError::new(provider, error);
     match effect {
-        Effect::Refused if error.api().is_none() && is_unsupported(error) => Failure::Final(
-            "the database's server cannot restore from a URL yet: ask a cluster admin to run \
-             `flynn-host update --restart-database`"
-                .to_owned(),
-        ),
         Effect::Refused => Failure::Final(cause),
         Effect::Busy | Effect::Unavailable | Effect::Unknown => Failure::Temporary(cause, RETRIES),
     }

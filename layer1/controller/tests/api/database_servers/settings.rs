@@ -33,9 +33,6 @@ async fn settings_are_checked_applied_kept_and_inherited() {
         assert!(refused.status == 400 && refused.body.contains(error), "{refused:?}");
     }
     let driver = cluster.server_driver(&name).await;
-    let refused = api.change_server_settings(&name, &set("jit", "off")).await.unwrap_err();
-    assert!(refused.to_string().contains("earlier version"), "{refused}");
-
     driver.lock()["settings"] = json!({"jit": "on", "work_mem": "<script>"});
     let changed = admin.api().change_server_settings(&name, &set("JIT", "false")).await.unwrap();
     assert_eq!(jit(&changed), [Some("off"), Some("on")]);

@@ -35,13 +35,6 @@ fn assert_stayed(world: &World<'_>, target: &FakeProvider) {
     assert_eq!(data(world, target), None);
 }
 
-/// Only a streamed move is rehearsed.
-fn enable_streams(servers: [&FakeProvider; 2]) {
-    for server in servers {
-        server.set_stream_format(1);
-    }
-}
-
 /// Holds a move at its lock, so that the calls of its rehearsal are over.
 async fn start_until_locked(
     world: &World<'_>,
@@ -216,7 +209,7 @@ async fn a_failed_move_changes_nothing() {
     let refusal = || ApiError::validation_plain("refused on purpose");
     source.fail_next(Call::Lock, refusal());
     check(world.start(&world.owner, &world.request(Move)).await, "on purpose").await;
-    for (server, call) in [(source, Call::Dump), (&target, Call::Restore)] {
+    for (server, call) in [(source, Call::Export), (&target, Call::Import)] {
         let (started, locked) = start_until_locked(&world, source, &world.request(Move)).await;
         server.fail_next(call, refusal());
         drop(locked);
@@ -224,7 +217,7 @@ async fn a_failed_move_changes_nothing() {
     }
 
     let (started, locked) = start_until_locked(&world, source, &world.request(Move)).await;
-    let pause = target.pause_after(Call::Restore);
+    let pause = target.pause_before(Call::Checksum);
     drop(locked);
     pause.reached().await;
     assert_eq!(writable(&world, [source, &target]), [false, false]);
@@ -245,10 +238,10 @@ async fn a_failed_move_changes_nothing() {
 }
 
 #[tokio::test]
-async fn a_read_only_login_moves_only_to_a_server_that_keeps_its_password() {
+async fn a_read_only_login_keeps_its_password_in_a_move() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
-    let (_, source) = cluster.team_server("default", "17").await;
+    cluster.team_server("default", "17").await;
     assert_eq!(world.run(&world.owner, &world.request(Move)).await.status, Complete);
     let path = format!("/apps/{}/resources/{}", world.owner, world.resource.id.as_ref().unwrap());
     assert_eq!(cluster.put(&format!("{path}/read-only-login"), "").await.status, 200);
@@ -256,18 +249,9 @@ async fn a_read_only_login_moves_only_to_a_server_that_keeps_its_password() {
     let before = reader().await;
     assert!(before.is_object(), "{before}");
 
-    let (_, outdated) = cluster.team_server("default", "18").await;
-    outdated.disable_salts();
+    cluster.team_server("default", "18").await;
     let mut request = world.request(Move);
     request.options.version = Some("18".to_owned());
-    let done = world.run(&world.owner, &request).await;
-    assert!(done.error.as_ref().unwrap().contains("--restart-database"), "{done:?}");
-    assert!(!texts(&done).contains("Locking"), "{done:?}");
-    assert_eq!(writable(&world, [&source, &outdated]), [true, false]);
-    assert_eq!(data(&world, &outdated), None);
-
-    cluster.team_server("default", "19").await;
-    request.options.version = Some("19".to_owned());
     assert_eq!(world.run(&world.owner, &request).await.status, Complete);
     assert_eq!(reader().await, before);
 }
@@ -345,9 +329,9 @@ async fn a_worker_is_killed_around_each_call() {
     let source = cluster.provider("postgres");
     let calls = [
         (&target.1, Call::Create, false),
-        (&target.1, Call::Restore, false),
+        (&target.1, Call::Import, false),
         (source, Call::Lock, false),
-        (&target.1, Call::Restore, true),
+        (&target.1, Call::Import, true),
         (source, Call::Checksum, true),
         (&target.1, Call::Unlock, true),
         (source, Call::Remove, true),
@@ -386,9 +370,9 @@ async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
     let _stale = Worker::start(config).await;
     let (started, locked) =
         start_until_locked(&world, world.provider(), &world.request(Move)).await;
-    let dumping = world.provider().pause_after(Call::Dump);
+    let inspecting = world.provider().pause_after(Call::Inspect);
     drop(locked);
-    dumping.reached().await;
+    inspecting.reached().await;
     cluster.start_worker().await;
     let done = world.follow(started).await;
     assert_eq!(done.status, Complete, "{done:?}");
@@ -399,7 +383,7 @@ async fn a_worker_that_lost_its_claim_cannot_overwrite_the_moved_database() {
         BEGIN INSERT INTO failures DEFAULT VALUES; RETURN NULL; END $$; \
         CREATE TRIGGER note AFTER UPDATE OF last_error ON worker_jobs EXECUTE FUNCTION note()";
     cluster.sql(trigger).await;
-    drop(dumping);
+    drop(inspecting);
     let db = cluster.database.pool().client().await.unwrap();
     eventually("the worker gives up", async || {
         !db.query("TABLE failures", &[]).await.unwrap().is_empty()
@@ -419,7 +403,6 @@ async fn a_move_of_0_5_0_continues_while_it_is_locked() {
         start_until_locked(&world, world.provider(), &world.request(Move)).await;
     cluster.kill_worker().await;
     drop(locked);
-    enable_streams([world.provider(), &target.1]);
     let downgrade = "UPDATE operations SET report = report - 'progress' || '{\"messages\": []}', \
         progress = progress #- '{moving,has_reported_losses}'";
     cluster.sql(downgrade).await;
@@ -444,7 +427,6 @@ async fn interrupt(tier: Tier, is_exact: bool) {
     let cluster = TestCluster::start().await;
     let target = cluster.team_server("default", "17").await;
     let source = cluster.provider("postgres");
-    enable_streams([source, &target.1]);
     if !is_exact {
         target.1.warn("not restored: an index");
     }

@@ -54,7 +54,6 @@ pub(crate) async fn change(
     refuse_shared(&name)?;
     let server = endpoints::find_own(&controller.client().await?, &caller, &name).await?;
     let allowed = allow_list(&server)?;
-    let replicas = databases::statuses(controller.config().discoverd.as_ref(), &name).await;
 
     let mut client = controller.client().await?;
     let mut change = Change::begin(&mut client).await?;
@@ -73,10 +72,6 @@ pub(crate) async fn change(
             return Err(
                 ApiError::conflict("the server has not started yet: try again later").into()
             );
-        }
-        if replicas.iter().any(|replica| replica.running && replica.settings.is_empty()) {
-            let text = "the server runs an earlier version, which has no settings: a cluster admin must finish the update";
-            return Err(ApiError::conflict(text).into());
         }
         for id in store::team_servers::resources(change.tx(), &name).await? {
             let resource = store::resources::find(change.tx(), &id).await?.resource;

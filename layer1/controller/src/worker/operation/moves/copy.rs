@@ -20,8 +20,8 @@ use crate::worker::operation::{Failure, Next, Run, Step};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 const INEXACT: &str =
     "cannot copy the database exactly. Repair or drop these objects, and try again";
-const OUTDATED: &str = "one of the servers is not updated yet, so a rehearsal could block the app's queries. A cluster \
-     admin can update it with `flynn-host update --restart-database`";
+const OTHER_FORMAT: &str = "cannot move the database: the two servers use different stream formats. Ask a cluster admin \
+     to run `flynn-host update --restart-database`";
 
 impl Run<'_> {
     /// The next stage discards the copy, so that a failure to do so does not repeat the rehearsal.
@@ -32,14 +32,6 @@ impl Run<'_> {
         let inventory = create_empty(&source, &target).await?;
         refuse_any("cannot move the database", &inventory.obstacles)?;
         let is_dry_run = self.operation.request.dry_run;
-        let can_stream = move_copy::can_stream(&inventory, &target.endpoint).await;
-        if !can_stream.map_err(|error| after_call(target.error(&error)))? {
-            if is_dry_run {
-                return Err(Failure::Final(format!("cannot rehearse the move: {OUTDATED}")));
-            }
-            self.warn(format!("Moving without a rehearsal: {OUTDATED}."));
-            return Ok(self.save(Next::Stage(Stage::Copy)).await?);
-        }
         self.note(format!(
             "Rehearsing the copy of {} from {}. The database stays available...",
             Bytes(plan.bytes).rounded(),
@@ -178,6 +170,11 @@ async fn create_empty(source: &Side, target: &Side) -> Step<Inventory> {
     let created = target.endpoint.client.recreate(&empty).await;
     created.map_err(|error| after_call(target.error(&error)))?;
     let inventory = source.step(MoveStep::Inspect).await.map_err(after_call)?;
+    let empty_copy = target.step(MoveStep::Inspect).await.map_err(after_call)?;
+    if empty_copy.stream_format != inventory.stream_format {
+        return Err(Failure::Final(OTHER_FORMAT.to_owned()));
+    }
+
     target.add_reader(&inventory).await?;
     Ok(inventory)
 }

@@ -60,7 +60,7 @@ impl Run<'_> {
         let checked = target.step(without_size).await.map_err(after_call)?;
         refuse_any("cannot move the database", &checked.obstacles)?;
         if let Some(server) = to.app() {
-            self.check_server(&resource, from.app(), server, (bytes, checked.bytes)).await?;
+            self.check_server(&resource, from.app(), server).await?;
         }
         self.require_space(&to, &target, bytes).await?;
         if let Some(server) = to.app() {
@@ -89,24 +89,17 @@ impl Run<'_> {
         )))
     }
 
-    /// `bytes` is the size of the database, and `others` that of the target's databases.
     async fn check_server(
         &mut self,
         resource: &Resource,
         source: Option<&App>,
         target: &App,
-        (bytes, others): (u64, u64),
     ) -> Step<()> {
         let client = self.worker.client().await?;
         if self.operation.request.options.replicas != Some(1) {
             size::check_keeps_replicas(&client, resource, target).await?;
         }
         let after = size::of_server(&client, target).await?;
-        // A server that still runs an earlier version does not report its usable space.
-        let needed = self.space_needed(bytes);
-        if !target.disk_grows() && after.disk > 0 && others.saturating_add(needed) > after.disk {
-            return Err(self.too_small(target, needed));
-        }
         let Some(source) = source.filter(|_| !self.has_created(target)) else { return Ok(()) };
         let before = size::of_server(&client, source).await?;
         let mut smaller = Vec::new();

@@ -6,7 +6,6 @@ use kit_http::ClientError;
 
 use crate::apps::resources::provisioning::{self, Data};
 use crate::apps::resources::relay::Endpoint;
-use crate::apps::resources::{is_unsupported, logins};
 use crate::error::Result;
 use crate::worker::operation::call::{CallError, Effect};
 use crate::worker::operation::{Failure, Next, PERSISTENT_RETRIES, RETRIES, Run, Step};
@@ -33,14 +32,8 @@ impl Side {
             return Ok(());
         }
         let Endpoint { client, resource } = &self.endpoint;
-        match client.restore_read_only_login(resource, source.read_only_salt).await {
-            Err(error) if source.read_only_salt != 0 && logins::is_salt_rejected(&error) => {
-                let cause = "cannot move the database: the target server runs an older version, which cannot keep the \
-                     password of the read-only login. Ask a cluster admin to run `flynn-host update --restart-database`";
-                Err(Failure::Final(cause.to_owned()))
-            }
-            added => added.map_err(|error| after_call(self.error(&error))),
-        }
+        let added = client.restore_read_only_login(resource, source.read_only_salt).await;
+        added.map_err(|error| after_call(self.error(&error)))
     }
 
     pub(super) async fn remove(&self, run: &Run<'_>, data: Data) -> Result<(), CallError> {
@@ -56,12 +49,7 @@ impl Side {
     }
 
     pub(super) fn error(&self, error: &ClientError) -> CallError {
-        let mut failed = CallError::new(&self.provider, error);
-        if is_unsupported(error) {
-            failed.cause +=
-                ". If its server is not updated yet, run `flynn-host update --restart-database`";
-        }
-        failed
+        CallError::new(&self.provider, error)
     }
 }
 

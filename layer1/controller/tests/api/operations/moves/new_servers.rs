@@ -7,7 +7,7 @@ use fixture::{Call, FakeProvider, TestCluster};
 use kit_http::ApiError;
 use serde_json::{Value, json};
 
-use super::{World, assert_stayed, enable_streams, texts};
+use super::{World, assert_stayed, texts};
 use crate::database_servers::create_template;
 
 const GB: u64 = 1 << 30;
@@ -26,7 +26,6 @@ async fn run(
     cluster.kill_worker().await;
     let started = world.start(&world.owner, request).await;
     let target = cluster.server_provider(&format!("postgres-{}", started.id)).await;
-    enable_streams([world.provider(), &target]);
     prepare(&target);
     cluster.start_worker().await;
     world.follow(started).await
@@ -70,7 +69,6 @@ async fn a_database_that_does_not_fit_is_never_locked() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let (name, target) = cluster.team_server("default", "17").await;
-    enable_streams([world.provider(), &target]);
     let hint = format!("flynn resource resize {name} --disk");
     target.set_usable_space(1);
     let done = world.run(&world.owner, &world.request(Move)).await;

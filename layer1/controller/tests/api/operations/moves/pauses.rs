@@ -7,7 +7,7 @@ use controller_api::OperationStatus::{Complete, Failed};
 use fixture::{Call, TestCluster, eventually};
 use kit_http::ApiError;
 
-use super::{World, assert_moved, assert_stayed, enable_streams, texts, writable};
+use super::{World, assert_moved, assert_stayed, start_until_locked, texts, writable};
 use crate::stages::cancel;
 
 #[tokio::test]
@@ -15,7 +15,6 @@ async fn a_rehearsal_keeps_the_database_available() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let (_, target) = cluster.team_server("default", "17").await;
-    enable_streams([world.provider(), &target]);
     let dry_run = OperationRequest { dry_run: true, ..world.request(Move) };
     let done = world.run(&world.owner, &dry_run).await;
     assert!(done.status == Complete && texts(&done).contains("Expect a pause of"), "{done:?}");
@@ -51,7 +50,6 @@ async fn a_move_continues_if_its_rehearsal_keeps_blocking_the_app() {
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
     let target = cluster.team_server("default", "17").await;
     let source = world.provider();
-    enable_streams([source, &target.1]);
     let mut exporting = source.pause_before(Call::Export);
     let started = world.start(&world.owner, &world.request(Move)).await;
     for _ in 0..3 {
@@ -78,8 +76,9 @@ async fn the_pause_ends_while_the_target_is_busy() {
         [(None, "canceled by"), (Some(3), "pause of 3 s was"), (Some(600), "pause of 600 s was")]
     {
         let request = OperationRequest { max_pause, ..world.request(Move) };
-        let loading = target.pause_before(Call::Restore);
-        let started = world.start(&world.owner, &request).await;
+        let (started, locked) = start_until_locked(&world, source, &request).await;
+        let loading = target.pause_before(Call::Import);
+        drop(locked);
         // On a busy machine, the short limit can be reached at any earlier point.
         if max_pause != Some(3) {
             loading.reached().await;
