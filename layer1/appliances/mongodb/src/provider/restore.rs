@@ -42,6 +42,8 @@ pub(super) async fn run(
     let mut archive = Source::open(path).await?;
     let origin = newer_origin(&archive.server_version, &server_version(admin).await?);
     let (selected, mut warnings) = select(&archive)?;
+    let omitted = archive.collections.iter().filter_map(|(database, one)| omission(database, one));
+    progress.check_omissions(&Vec::from_iter(omitted))?;
     let (name, count) = (database.name.as_str(), selected.iter().flatten().count());
     {
         let _swapping = provider.swapping.lock().await;
@@ -162,18 +164,13 @@ pub(super) fn select(archive: &Source<'_>) -> Result<(Vec<Option<Collection>>, V
     let (mut selected, mut databases) = (Vec::new(), BTreeSet::new());
     let mut warnings = archive.warnings.clone();
     for (database, collection) in &archive.collections {
-        let is_data = !SERVER_DATABASES.contains(&database.as_str())
-            && !collection.is_internal()
-            && !collection.name.starts_with(['$'])
-            && !collection.name.starts_with(STAGED);
+        let is_data = is_app_data(database, collection);
         if is_data {
             databases.insert(database.as_str());
         } else {
             let namespace = format!("{database}.{}", collection.name);
-            warnings.push(format!(
-                "skipped {:?}, which is not an app's data",
-                namespace.trim_start_matches('.')
-            ));
+            let skipped = || format!("skipped {namespace:?}, which is not an app's data");
+            warnings.push(omission(database, collection).unwrap_or_else(skipped));
         }
         selected.push(is_data.then(|| collection.clone()));
     }
@@ -187,6 +184,38 @@ pub(super) fn select(archive: &Source<'_>) -> Result<(Vec<Option<Collection>>, V
              of one, or dump one with `mongodump --db NAME`",
             Vec::from_iter(databases).join(", ")
         ))),
+    }
+}
+
+fn is_app_data(database: &str, collection: &Collection) -> bool {
+    !SERVER_DATABASES.contains(&database)
+        && !collection.is_internal()
+        && !collection.name.starts_with('$')
+        && !collection.name.starts_with(STAGED)
+}
+
+/// What a restore loses by skipping this collection. `None` if it is loaded, or if only its server needed it.
+fn omission(database: &str, collection: &Collection) -> Option<String> {
+    // `mongodump --dumpDbUsersAndRoles` gives a database's users and roles this prefix.
+    let name = collection.name.strip_prefix("$admin.").unwrap_or(&collection.name);
+    let is_of_server = matches!(database, "config" | "local")
+        || collection.is_internal()
+        || collection.name.starts_with('$');
+    match name {
+        _ if database.is_empty() => Some(
+            "the oplog was not replayed, so the data may lack writes from the time of the dump"
+                .to_owned(),
+        ),
+        "system.users" => {
+            Some("the users were not restored: a resource has its own login".to_owned())
+        }
+        "system.roles" => {
+            Some("the roles were not restored: a resource has its own login".to_owned())
+        }
+        _ if is_of_server || is_app_data(database, collection) => None,
+        _ => Some(format!(
+            "the collection {name:?} of {database:?} was not restored: its name or database is reserved"
+        )),
     }
 }
 

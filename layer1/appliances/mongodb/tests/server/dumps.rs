@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use appliance_api::provider::Provisioned;
-use appliance_api::transfer::Event;
+use appliance_api::transfer::{Event, REASON_INCOMPLETE};
 use appliance_mongodb::extjson::{self, text};
 use appliance_mongodb::wire::code;
 use futures_util::TryStreamExt as _;
@@ -216,7 +216,7 @@ pub(crate) async fn bad_archives_change_nothing(provider: &Provider) {
         &[users, ("a", "b", json!({"options": {"flags": 1}, "indexes": [index]}))],
     );
     let warnings = restore(provider, &resource, old).await.unwrap();
-    assert_eq!(warnings, ["skipped \"admin.system.users\", which is not an app's data"]);
+    assert_eq!(warnings, ["the users were not restored: a resource has its own login"]);
     assert_eq!(app.query(json!({"listIndexes": "b"})).await.len(), 2);
 
     restore(provider, &resource, archive("8.2.1", &[("a", "b", json!({}))])).await.unwrap();
@@ -281,6 +281,45 @@ pub(crate) async fn one_bad_object_is_a_warning(provider: &Provider) {
         warnings,
         ["the capped collection \"capped\" has space for only 1 of its 3 documents"]
     );
+}
+
+pub(crate) async fn an_incomplete_restore_is_refused(provider: &Provider) {
+    let resource = provider.create().await;
+    let mut app = provider.connect(&resource).await.unwrap();
+    app.insert("items", json!({"_id": "old"})).await.unwrap();
+    let before = contents(&mut app).await;
+    let strict = provider.client.clone().requiring_complete_restores();
+    let restore = async |dump: Vec<u8>| {
+        let transfer = strict.restore(&resource, |request| request.body(dump)).await.unwrap();
+        transfer.finish(|_| {}).await
+    };
+    let with = |database: &str, name: &str, metadata: Value| {
+        archive("8.0.1", &[("a", "items", json!({})), (database, name, metadata)])
+    };
+    let index = json!({"indexes": [{"name": "x", "key": {"a": "unknown"}}]});
+    let validator = json!({"options": {"validator": {"$unknown": 1}}});
+    let view = json!({"options": {"viewOn": "items", "pipeline": [{"$unknown": 1}]}});
+
+    for (dump, omitted) in [
+        (with("admin", "system.users", json!({})), "the users"),
+        (with("admin", "system.roles", json!({})), "the roles"),
+        (with("a", "$admin.system.users", json!({})), "the users"),
+        (with("", "oplog", json!({})), "the oplog"),
+        (pack(&[("dump/oplog.bson", b""), ("dump/a/items.bson", b"")]), "the oplog"),
+        (with("admin", "orders", json!({})), "the collection \"orders\" of \"admin\""),
+        (with("a", "b", index), "the index \"x\" of \"b\""),
+        (with("a", "b", validator), "the validator of \"b\""),
+        (with("a", "b", view), "the view \"b\""),
+    ] {
+        let refused = restore(dump).await.unwrap_err();
+        assert_eq!(refused.api().unwrap().reason(), Some(REASON_INCOMPLETE), "{refused}");
+        assert!(refused.to_string().contains(omitted), "{refused}");
+        assert_eq!(contents(&mut app).await, before, "{omitted}");
+    }
+
+    // What only the dumped server needed is not an omission.
+    restore(with("admin", "system.version", json!({}))).await.unwrap();
+    assert!(app.documents("items").await.is_empty());
 }
 
 /// An administrator's transaction holds up the swap.

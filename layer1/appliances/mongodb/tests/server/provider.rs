@@ -25,6 +25,7 @@ async fn a_provider_with_one_server() {
     let provider = cluster.add_provider(&member).await;
     awkward::awkward_data_survives(&provider, &cluster.directory("awkward")).await;
     dumps::one_bad_object_is_a_warning(&provider).await;
+    dumps::an_incomplete_restore_is_refused(&provider).await;
     moves::streams_are_checked_and_can_be_abandoned(&provider).await;
     moves::a_rehearsal_lets_the_app_change_everything(&provider).await;
     apps_are_isolated(&provider).await;

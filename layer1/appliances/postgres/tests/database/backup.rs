@@ -54,6 +54,11 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     run(&shop, "INSERT INTO orders VALUES ('storage down')").await;
     admin("SELECT pg_switch_wal()").await;
     std::fs::rename(&away, storage.path()).unwrap();
+    let unbuildable = "CREATE TABLE users AS SELECT generate_series(1, 2) AS n; \
+        CREATE FUNCTION user_key(n int) RETURNS int IMMUTABLE RETURN n; \
+        CREATE UNIQUE INDEX users_key ON users (user_key(n)); \
+        CREATE OR REPLACE FUNCTION user_key(n int) RETURNS int IMMUTABLE RETURN 0";
+    run(&shop, unbuildable).await;
     let before_mistake = Utc::now();
     run(&shop, "DROP TABLE orders").await;
 
@@ -64,7 +69,10 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     assert_eq!(privileges(&resource(&copy)).await, privileges(&resource(&shop)).await);
     let copy_name = copy["env"]["PGDATABASE"].as_str().unwrap();
     let result = until_answer(&service.api, &format!("/restores/{copy_name}"), |_| true).await;
-    assert!(result["warnings"][0].as_str().unwrap().contains("offers_until_check"), "{result}");
+    assert!(result["warnings"].to_string().contains("offers_until_check"), "{result}");
+    // The controller refuses a restore that has omitted an object. A constraint that is `NOT VALID` still exists.
+    let omitted = result["omitted"].as_array().unwrap();
+    assert!(matches!(&omitted[..], [one] if one.to_string().contains("users_key")), "{result}");
 
     assert_eq!(service.restore(&shop, before_mistake, &json!({"env": {}})).await, "");
     let mut files = std::fs::read_dir(storage.path()).unwrap().map(|entry| entry.unwrap().path());

@@ -1,8 +1,9 @@
 //! A load that cannot create an object changes nothing, unless the app has consented to that.
 
-use controller_api::{ConsentRequired, OperationKind, Risk};
+use controller_api::{ConsentRequired, OperationKind, OperationRequest, Risk, Timestamp};
 use fixture::TestCluster;
 
+use super::interruptions::start_backup_service;
 use super::world::{DATA, World};
 
 #[tokio::test]
@@ -36,5 +37,26 @@ async fn a_consent_allows_one_incomplete_restore_or_fork() {
     assert_eq!(world.snapshot().await, before);
     api.add_consent(&world.owner, Risk::IncompleteRestore, "").await.unwrap();
     assert_eq!(world.run(&world.owner, &fork).await.error, None);
+    assert!(api.consents(&world.owner).await.unwrap().is_empty());
+}
+
+#[tokio::test]
+async fn a_consent_allows_one_incomplete_point_in_time_restore() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let api = cluster.api();
+    start_backup_service(&cluster, &["the index users_email"]).await;
+    let mut request = OperationRequest::new(OperationKind::Recover, "postgres");
+    request.database = world.resource.env.get("PGDATABASE").cloned();
+    request.at = Some(Timestamp(chrono::Utc::now()));
+
+    let before = world.snapshot().await;
+    let error = world.run(&world.owner, &request).await.error.unwrap();
+    assert!(error.contains("the index users_email"), "{error}");
+    assert!(error.contains("a-owner consent add incomplete-restore"), "{error}");
+    assert_eq!(world.snapshot().await, before);
+
+    api.add_consent(&world.owner, Risk::IncompleteRestore, "").await.unwrap();
+    assert_eq!(world.run(&world.owner, &request).await.error, None);
     assert!(api.consents(&world.owner).await.unwrap().is_empty());
 }

@@ -71,7 +71,7 @@ async fn interrupt(kind: OperationKind, deployment: Deployment, calls: &[Call], 
     let mut rounds = Rounds::start(&cluster, "operations", tier).await;
     rounds.add_calls(cluster.provider("postgres"), calls);
     if kind == Recover {
-        start_backup_service(&cluster).await;
+        start_backup_service(&cluster, &[]).await;
     }
     if deployment == Deployment::Fails {
         cluster.scheduler.set_rule(|release| match release.number {
@@ -244,17 +244,17 @@ async fn check_result(world: &World<'_>, app: &str, done: &Operation, context: &
     }
 }
 
-/// Like the real one, it knows a restore by its target.
-async fn start_backup_service(cluster: &TestCluster) {
+/// Like the real one, it knows a restore by its target. Every restore leaves out the objects in `omitted`.
+pub(super) async fn start_backup_service(cluster: &TestCluster, omitted: &'static [&'static str]) {
     let (known, provider) =
         (Arc::<Mutex<BTreeSet<String>>>::default(), cluster.provider("postgres").clone());
-    let finished = |id| {
+    let finished = move |id| {
         Json(DatabaseRestore {
             id,
             is_finished: true,
             error: None,
             warnings: Vec::new(),
-            omitted: Vec::new(),
+            omitted: omitted.iter().map(|object| (*object).to_owned()).collect(),
         })
     };
     let begun = known.clone();
