@@ -5,7 +5,7 @@ use crate::Job;
 
 /// Metadata of a job in partition `background`: `"true"` if it is confined.
 pub const META_CONFINED: &str = "flynn-host.confined";
-/// Metadata of a job that runs the code of a pull request from a fork. A formation's jobs inherit it from their app.
+/// Metadata of a job that runs the code or the SQL of a pull request from a fork. A formation's jobs inherit it from their app.
 pub const META_PREVIEW_FORK: &str = "flynn-preview-fork";
 /// The dashboard's service, which a confined job may register. Apps could already own the name `dashboard`.
 pub const DASHBOARD_SERVICE: &str = "flynn-dashboard";

@@ -152,6 +152,10 @@ impl<'a> JobBuilder<'a> {
             if self.app.database_process() == Some(process_type) {
                 metadata
                     .insert(host_api::META_SERVER_TEAM.to_owned(), self.app.team_name().to_owned());
+                // It runs the SQL of forks, which can open connections, for example with dblink.
+                if self.app.server_kind() == Some(crate::ServerKind::Previews) {
+                    metadata.insert(crate::META_PREVIEW_FORK.to_owned(), "true".to_owned());
+                }
             }
             Partition::User.as_str()
         } else if self.app.is_system() {

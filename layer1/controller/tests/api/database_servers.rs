@@ -13,8 +13,8 @@ use axum::extract::{Query, State};
 use axum::routing::{any, get, post};
 use axum::{Json, Router};
 use controller_api::{
-    META_PREVIEW_OF, Operation, OperationKind, OperationRequest, Resource, ServerKind,
-    ServerOptions, TeamServer, TeamServerChange, resource_alias,
+    META_PREVIEW_FORK, META_PREVIEW_OF, Operation, OperationKind, OperationRequest, Resource,
+    ServerKind, ServerOptions, TeamServer, TeamServerChange, resource_alias,
 };
 use discoverd_api::Instance;
 use fixture::{DEADLINE, FakeHost, On, TestCluster, eventually};
@@ -340,6 +340,25 @@ async fn options_choose_the_server() {
         assert_eq!(admin.post("/apps/shop/operations", &body).await.status, status, "{body}");
     }
     assert_eq!(cluster.api().team_servers().await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn a_fork_gets_only_the_server_for_previews() {
+    let world = World::start().await;
+    let mark = format!(
+        "UPDATE apps SET meta = jsonb_build_object('{META_PREVIEW_FORK}', 'true', '{META_PREVIEW_OF}', \
+         (SELECT id FROM apps WHERE name = 'shop')) WHERE name = 'blog'"
+    );
+    world.cluster.sql(&mark).await;
+    let dedicated = world.add("shop", json!({"dedicated": true})).await.unwrap();
+    let dedicated = world.server(&dedicated).await.name;
+
+    for options in [json!({"dedicated": true}), json!({"server": dedicated})] {
+        let error = world.add("blog", options).await.unwrap_err();
+        assert!(error.contains("other servers reach private networks"), "{error}");
+    }
+    let resource = world.add("blog", json!({})).await.unwrap();
+    assert_eq!(world.server(&resource).await.kind, ServerKind::Previews);
 }
 
 #[tokio::test]

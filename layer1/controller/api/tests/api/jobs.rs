@@ -270,6 +270,25 @@ fn a_one_off_job_gets_the_files_and_the_settings_of_its_type() {
 }
 
 #[test]
+fn the_database_server_of_previews_reaches_no_private_network() {
+    use controller_api::ServerKind::{Dedicated, Previews, Team};
+
+    let release = release();
+    let images = images();
+    for kind in [Team, Previews, Dedicated] {
+        let server = App {
+            id: A.parse().ok(),
+            ..App::team_server("postgres-1", "shop", kind, "postgres", "web", "of")
+        };
+        let builder = JobBuilder::new(&server, &release, &images).unwrap();
+        let job = |process| builder.formation_job(J.parse().unwrap(), process, Vec::new()).unwrap();
+
+        assert_eq!(job("web").is_public_only(), kind == Previews);
+        assert!(!job("plain").is_public_only(), "its provider may need a private mirror");
+    }
+}
+
+#[test]
 fn the_jobs_of_a_teams_server_are_no_system_jobs() {
     let (release, images, kind) = (release(), images(), controller_api::ServerKind::Team);
     let server = App {

@@ -20,6 +20,9 @@ use crate::store::change::Change;
 
 /// How many servers with a provider of their own a team may have.
 const MAX_SERVERS: usize = 50;
+/// Only the server for previews is closed to private networks.
+const NOT_FOR_FORKS: &str = "the preview of a fork can only use its team's server for previews, because other servers \
+     reach private networks";
 
 /// Finds or creates the server for a database of `owner`. It checks no rights, and starts nothing. `key` is a UUID:
 /// a repeated call with the same one gets the same dedicated server.
@@ -74,6 +77,12 @@ async fn select_for(
     key: &str,
     purpose: Purpose<'_>,
 ) -> Result<Placement> {
+    if owner.is_fork_preview()
+        && has_own_providers(&provider.name)
+        && (options.dedicated || options::names_shared(provider, options))
+    {
+        return Err(Error::invalid(NOT_FOR_FORKS));
+    }
     if owner.is_system() || options::names_shared(provider, options) {
         return Ok(Placement::Shared);
     }
@@ -259,6 +268,9 @@ impl Request<'_> {
 
     async fn check_named(&self, db: &impl GenericClient, server: &App) -> Result<()> {
         let what = match server.server_kind() {
+            Some(ServerKind::Dedicated) if self.owner.is_fork_preview() => {
+                return Err(Error::invalid(NOT_FOR_FORKS));
+            }
             Some(ServerKind::Dedicated) => {
                 if store::team_servers::resources(db, &server.name).await?.is_empty() {
                     return Ok(());
