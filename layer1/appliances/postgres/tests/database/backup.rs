@@ -71,8 +71,8 @@ async fn a_database_comes_back_as_it_was_at_any_time() {
     let result = until_answer(&service.api, &format!("/restores/{copy_name}"), |_| true).await;
     assert!(result["warnings"].to_string().contains("offers_until_check"), "{result}");
     // The controller refuses a restore that has omitted an object. A constraint that is `NOT VALID` still exists.
-    let omitted = result["omitted"].as_array().unwrap();
-    assert!(matches!(&omitted[..], [one] if one.to_string().contains("users_key")), "{result}");
+    let omitted = result["omitted"].to_string();
+    assert!(omitted.contains("users_key") && !omitted.contains("offers_until_check"), "{result}");
 
     assert_eq!(service.restore(&shop, before_mistake, &json!({"env": {}})).await, "");
     let mut files = std::fs::read_dir(storage.path()).unwrap().map(|entry| entry.unwrap().path());

@@ -71,10 +71,7 @@ pub(crate) async fn check_options(
     } else if !has_own_providers(name) {
         allow_only(&["dedicated", "memory", "replicas"], "does not apply to Redis")?;
     } else if store::team_servers::templates(db, name).await?.is_empty() {
-        let why = format!(
-            "does not apply to provider {name}, which has no servers for teams. If the cluster is being updated, try \
-             again afterwards"
-        );
+        let why = format!("does not apply to provider {name}, which has no servers for teams");
         allow_only(&[], &why)?;
     } else if server.is_some() {
         allow_only(&["server", "locale"], "cannot be combined with server")?;
