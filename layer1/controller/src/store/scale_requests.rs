@@ -185,9 +185,6 @@ pub(crate) struct StepRequest {
 }
 
 /// The scale request of the deployment's last step on a release; none before its first step.
-///
-/// The first released worker, which starts an update of the controller, does not mark its steps. So an unmarked
-/// request counts if it replaced a step.
 pub(crate) async fn last_step(
     db: &impl Db,
     release: &Release,
@@ -196,9 +193,7 @@ pub(crate) async fn last_step(
     let query = "SELECT scale_requests.id::text AS id, state, coalesce(min(events.id), $3) AS event \
          FROM scale_requests LEFT JOIN events \
            ON object_type = 'scale_request' AND object_id = scale_requests.id::text \
-         WHERE release_id = $2::text::uuid AND (step_of = $1::text::uuid \
-           OR step_of IS NULL AND left_to IS NULL AND state <> 'cancelled' AND EXISTS ( \
-             SELECT 1 FROM scale_requests WHERE step_of = $1::text::uuid AND release_id = $2::text::uuid)) \
+         WHERE release_id = $2::text::uuid AND step_of = $1::text::uuid \
          GROUP BY scale_requests.id ORDER BY state <> 'cancelled' DESC, event DESC LIMIT 1";
     let id = rows::text_of(release.id.as_ref()).unwrap_or_default();
     first(db, query, &[&deployment, &id, &i64::MAX], request_from_row).await

@@ -100,26 +100,6 @@ async fn a_type_has_its_count_again_when_a_release_has_it_again() {
 }
 
 #[tokio::test]
-async fn a_step_of_the_first_releases_worker_is_continued() {
-    let platform = TestPlatform::start("{}", 2).await;
-    let new = platform.new_release(&["web", "worker"]).await;
-    platform.scheduler.set_behaviour(&new, JobBehaviour::Hang);
-    let mut events = platform.events().await;
-    platform.deploy(&new).await;
-    until_begun(&platform, &new).await;
-    // The migration has marked an earlier step; the old worker has made the present one since.
-    let steps = "INSERT INTO scale_requests (app_id, release_id, state, old_processes, new_processes, old_tags, new_tags, step_of) \
-           SELECT app_id, release_id, 'cancelled', old_processes, new_processes, old_tags, new_tags, step_of \
-           FROM scale_requests WHERE step_of IS NOT NULL; \
-         UPDATE scale_requests SET step_of = NULL WHERE state <> 'cancelled'";
-    platform.server.sql(steps).await;
-    platform.scheduler.set_behaviour(&new, JobBehaviour::Work);
-    let (_, end) = until_finished(&mut events).await;
-    assert_eq!(end.status, Some(DeploymentStatus::Complete), "{end:?}");
-    platform.stop().await;
-}
-
-#[tokio::test]
 async fn a_clock_that_was_set_changes_nothing() {
     let platform = TestPlatform::start("{}", 2).await;
     let new = platform.new_release(&["web", "worker"]).await;
