@@ -405,10 +405,3 @@ pub(crate) async fn start_counting(db: &impl Db, id: &DeploymentId) -> Result<Op
          AND NOT requests_started RETURNING app_id::text AS app_id";
     first(db, query, &[&id.as_str()], |row| rows::parsed(row, "app_id")).await
 }
-
-/// Whether controllers and workers of two versions may be running.
-pub(crate) async fn is_controller_updating(change: &Change<'_>) -> Result<bool> {
-    let found = crate::error::optional(super::apps::find(change.tx(), "controller").await)?;
-    let Some(controller) = found.filter(App::is_system) else { return Ok(false) };
-    Ok(controller.is_updating() || is_running(change, &controller).await?)
-}
