@@ -111,10 +111,6 @@ need_json_object() {
 
 has() { command -v "$1" >/dev/null; }
 
-# An app keeps the defaults of its first build. $FLYNN_DEFAULTS is the month of that build, or 0.5 if version 0.5.0 or
-# an earlier one ran it.
-has_old_defaults() { [ "${FLYNN_DEFAULTS:-}" = 0.5 ]; }
-
 # The process type web of the Procfile, if there is one.
 web_command() { sed -n 's/^[Ww]eb[[:space:]]*:[[:space:]]*//p' "$1/Procfile" 2>/dev/null | head -n 1 || true; }
 

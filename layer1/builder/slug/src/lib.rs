@@ -49,10 +49,8 @@ pub const META_RUNTIMES_VERIFIED: &str = "slugbuilder.runtimes_verified";
 pub const RUNTIMES_READ_BACK: &str = "read-back";
 /// Artifact metadata: the value of [`DEFAULTS_VARIABLE`] in the slug's build, which the app's next build gets too.
 pub const META_DEFAULTS: &str = "slugbuilder.defaults";
-/// The buildpacks' variable with the month of the app's first build (`2027-01`), or [`OLD_DEFAULTS`].
+/// The buildpacks' variable with the month of the app's first build (`2027-01`).
 pub const DEFAULTS_VARIABLE: &str = "FLYNN_DEFAULTS";
-/// The defaults of a slug without [`META_DEFAULTS`], which version 0.5.0 or an earlier one has built.
-pub const OLD_DEFAULTS: &str = "0.5";
 /// The variable of a build job that lists the IDs of its mounted runtime, tool and dependency layers, separated by commas.
 pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";
 /// The variable of a build job with the ID of its image. Dependencies are not reused across images.

@@ -94,7 +94,7 @@ CASES
   put Procfile 'web: gunicorn app:app'
   same "$(python_workers)" 1
   put Procfile 'web: gunicorn -w $WEB_CONCURRENCY app:app'
-  same "$(python_workers) $(FLYNN_DEFAULTS=0.5 python_workers)" '2 1'
+  same "$(python_workers)" 2
   mkdir "$site/APScheduler-3.11.0.dist-info"
   same "$(python_workers)" 1
 }
@@ -124,8 +124,6 @@ test_php_reserves_the_apps_memory_limit() {
 }
 
 test_node_sets_the_variable_only_for_its_own_server() {
-  FLYNN_DEFAULTS=0.5 node_profile
-  same "$(job_concurrency 1024)" unset
   node_profile
   same "$(job_concurrency 1024) $(job_concurrency 1024 WEB_MEMORY=256) $(job_concurrency 1024 WEB_MEMORY=1G)" '2 4 1'
   value 02-ruby 'ruby_bin=/usr/bin; write_profile'
@@ -165,9 +163,9 @@ runpy.run_module('gunicorn.app.wsgiapp', run_name='__main__')" 2>&1 | xargs)" 't
 test_an_app_that_threads_would_break_gets_none() {
   install -D /bin/true .venv/bin/gunicorn
   has_threads() { in_python "${1:-}"'add_gunicorn_defaults >/dev/null'; rm "$site/flynn_gunicorn.pth" 2>/dev/null && echo yes || echo no; }
-  same "$(has_threads) $(FLYNN_DEFAULTS=0.5 has_threads) $(FLYNN_DEFAULTS=0.5 has_threads 'is_server_added=true; ')" 'yes no yes'
+  same "$(has_threads)" yes
   put app.py 'db = sqlite3.connect("app.db")'
-  same "$(has_threads)" no
+  same "$(has_threads) $(has_threads 'is_server_added=true; ')" 'no yes'
   put app.py 'db = sqlite3.connect("app.db", check_same_thread=False)'
   same "$(has_threads)" yes
 }
@@ -179,7 +177,6 @@ test_puma_gets_threads_that_the_pool_can_serve() {
   put config/application.rb 'require "rails/all"'
   put config/database.yml '  pool: <%= ENV.fetch("RAILS_MAX_THREADS") { 5 } %>'
   contains "$(web 02-ruby)" 'RAILS_MAX_THREADS=${RAILS_MAX_THREADS:-12} bundle exec rails server'
-  lacks "$(FLYNN_DEFAULTS=0.5 web 02-ruby)" THREADS
   put config/database.yml '  pool: 5'
   lacks "$(web 02-ruby)" THREADS
   value 02-ruby 'ruby_bin=/usr/bin; write_profile'

@@ -13,13 +13,10 @@ build() {
   for file in "${@:3}"; do put "$file" '{}'; done
 }
 
-old_web() { FLYNN_DEFAULTS=0.5 web 10-nodejs; }
-
 # Prints the messages of a bin/release that must fail.
 refusal() { ! "$packs/10-nodejs/bin/release" "$app" "$TMPDIR/cache" 2>&1 || echo 'no failure'; }
 
 test_an_app_keeps_the_default_version_of_its_first_build() {
-  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs default_node)" 22.x
   same "$(FLYNN_DEFAULTS=2027-01 value 10-nodejs default_node)" 26.x
   same "$(FLYNN_DEFAULTS=2027-09 value 10-nodejs default_node)" 26.x
   same "$(FLYNN_DEFAULTS=2027-11 value 10-nodejs default_node)" 27.x
@@ -33,7 +30,6 @@ test_version_managers_select_node() {
   same "$(value 10-nodejs requested_node)" '^24'
   put package.json '{"volta": {"node": "22.1.0", "yarn": "1.22.1"}}'
   same "$(value 10-nodejs 'requested_node; requested_manager yarn')" $'22.1.0\n1.22.1'
-  contains "$(FLYNN_DEFAULTS=0.5 value 10-nodejs 'echo "[$(requested_node)]"')" $'\n[]'
   put .nvmrc 18
   same "$(value 10-nodejs requested_node)" 18
 }
@@ -55,7 +51,6 @@ CASES
   put .nvmrc node
   put package.json '{"devEngines": {"runtime": {"name": "node", "version": "^24"}}}'
   same "$(value 10-nodejs requested_node)" '^24'
-  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs requested_node)" '*'
 }
 
 test_dev_engines_select_the_package_manager() {
@@ -69,7 +64,6 @@ test_dev_engines_select_the_package_manager() {
   same "$(in_pack 10-nodejs refuses_npm)" 'status 1'
   put package.json '{"devEngines": {"packageManager": {"name": "pnpm", "onFail": "warn"}}}'
   same "$(in_pack 10-nodejs refuses_npm)" 'status 1'
-  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs choose_manager)" npm
 }
 
 test_a_workspace_root_precedes_version_managers() {
@@ -96,9 +90,7 @@ test_pnpm_follows_the_place_of_its_settings() {
   put package.json '{}'
   put pnpm-lock.yaml "lockfileVersion: '9.0'"
   same "$(value 10-nodejs pnpm_of_lock)" '>=10 <13'
-  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs pnpm_of_lock)" 9
   put pnpm-workspace.yaml 'allowBuilds:' '  sharp: false'
-  same "$(FLYNN_DEFAULTS=0.5 value 10-nodejs pnpm_of_lock)" '>=10 <13'
   put pnpm-workspace.yaml 'onlyBuiltDependencies: [sharp]'
   same "$(value 10-nodejs pnpm_of_lock)" 10
   rm pnpm-workspace.yaml
@@ -155,37 +147,20 @@ test_an_exported_next_app_is_a_static_site() {
   build next '"start": "next start"' .next/BUILD_ID out/index.html out/404.html
   put .next/required-server-files.json '{"config": {"output": "export"}}'
   same "$(web 10-nodejs)" '/runner/static out'
-  same "$(old_web)" '/runner/static out'
 }
 
 test_react_router_in_spa_mode_is_a_static_site() {
   build @react-router/serve '"start": "react-router-serve ./build/server/index.js"' build/client/index.html
   put build/server/index.js 'var isSpaMode = true;'
   same "$(web 10-nodejs)" '/runner/static build/client index.html'
-  same "$(old_web)" 'npm start'
 }
 
-test_an_existing_app_keeps_its_start_command() {
-  build next '"start": "next start"' .next/BUILD_ID .next/standalone/server.js node_modules/next/a
-  same "$(old_web) $(ls node_modules)" 'npm start next'
-  build react-scripts '"start": "react-scripts start"' build/index.html node_modules/.bin/react-scripts
-  same "$(old_web)" 'npm start'
-  contains "$(cat "$TMPDIR/stderr")" 'runs a development server'
-  build @angular/core '"start": "ng serve"' dist/a/browser/index.html dist/a/server/server.mjs
-  same "$(old_web)" '/runner/static dist/a/browser index.html'
-  build @angular/core '"start": "ng serve", "start:prod": "a"' dist/a/server/server.mjs
-  same "$(old_web)" 'npm run start:prod'
-  build astro '"start": "astro dev --host"' dist/index.html
-  same "$(old_web)" 'npm start'
-  build webpack '"start": "webpack && node server.js"' dist/index.html
-  same "$(old_web)" '/runner/static dist index.html'
-  # A tool that is not pruned would become the start command.
+test_the_tools_of_the_release_command_are_not_pruned() {
+  put index.js ''
   put package.json '{"scripts": {"start": "nest start"}, "devDependencies": {"prisma": "1"}}'
   put Procfile 'release: prisma migrate deploy'
-  local used='for name in servers sites development old-defaults start prune; do . "$here/lib/$name.sh"; done; used_development_packages'
-  same "$(value 10-nodejs "$used") [$(FLYNN_DEFAULTS=0.5 value 10-nodejs "$used")]" 'prisma []'
-  build cron '"dev": "node ."' index.js docs/index.html
-  same "$(old_web)" ''
+  local used='for name in servers sites development start prune; do . "$here/lib/$name.sh"; done; used_development_packages'
+  same "$(value 10-nodejs "$used")" prisma
 }
 
 test_a_push_that_cannot_work_says_why() {

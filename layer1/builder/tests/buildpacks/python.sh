@@ -13,7 +13,7 @@ add_package() {
 # Like `value`, with all libraries of the buildpack and a uv that installs nothing.
 in_python() {
   mkdir -p "$site" .venv/bin
-  value 04-python 'for name in frameworks old-defaults site; do . "$here/lib/$name.sh"; done; uv() { :; }; python=python; '"$1"
+  value 04-python 'for name in frameworks site; do . "$here/lib/$name.sh"; done; uv() { :; }; python=python; '"$1"
 }
 
 # The default command without the address and limits, or the reason why there is none.
@@ -61,7 +61,6 @@ test_declared_apps_win() {
   put main.py 'from fastapi import FastAPI' 'app = FastAPI()'
   put pyproject.toml '[tool.fastapi]' 'entrypoint = "backend.live:api"'
   same "$(start)" 'uvicorn backend.live:api'
-  same "$(FLYNN_DEFAULTS=0.5 start)" 'uvicorn main:app'
   rm pyproject.toml
   put shop.py 'from flask import Flask' 'app = Flask("a")'
   put .flaskenv FLASK_APP=shop.py
@@ -75,12 +74,6 @@ test_a_declared_script_is_started_unless_it_is_a_placeholder() {
   contains "$(start)" 'src/shop/__init__.py only prints text and exits'
   put src/shop/__init__.py 'from .http import main'
   same "$(start)" shop
-  same "$(FLYNN_DEFAULTS=0.5 start)" ''
-}
-
-test_old_apps_keep_their_script() {
-  put app.py 'from dash import Dash' 'app = Dash()'
-  same "$(FLYNN_DEFAULTS=0.5 start)" 'python app.py'
 }
 
 test_a_missing_app_is_explained() {
@@ -103,7 +96,6 @@ test_django_gets_a_production_server() {
   install -D /bin/true .venv/bin/gunicorn
   same "$(start)" 'gunicorn flynn_django'
   contains "$(cat "$site/flynn_django.py")" '"shop.wsgi"'
-  same "$(FLYNN_DEFAULTS=0.5 start)" 'gunicorn shop.wsgi'
   mkdir src
   mv manage.py shop src
   add_package Django-5.2
@@ -118,7 +110,6 @@ test_an_existing_django_app_keeps_gunicorn() {
   put shop/asgi.py ''
   install -D /dev/null .venv/bin/daphne
   contains "$(start)" daphne
-  contains "$(FLYNN_DEFAULTS=0.5 start)" gunicorn
 }
 
 test_django_settings_are_checked() {
@@ -205,7 +196,6 @@ test_sqlalchemy_gets_its_scheme() {
   add_package SQLAlchemy-2.0.40
   put db.py 'import sqlalchemy' 'default = "postgres://localhost/dev"'
   same "$(job_value '$DATABASE_URL $OTHER $TEXT' "${urls[@]}")" 'postgresql://db/a postgresql://u:p&$@db/b see postgres://db'
-  same "$(FLYNN_DEFAULTS=0.5 job_value '$DATABASE_URL' "${urls[@]}")" postgres://db/a
   contains "$(DATABASE_URL=postgres://db/a in_python adapt_postgres_urls)" "add the line 'psycopg2-binary'"
   mkdir "$site/psycopg2"
   same "$(DATABASE_URL=postgres://db/a in_python 'adapt_postgres_urls; echo "$DATABASE_URL"')" postgresql://db/a
@@ -229,7 +219,6 @@ test_an_outdated_uv_lock_is_refused() {
   same "$(in_python check_uv_lock)" ''
   put pyproject.toml '[project]' 'name = "My_Shop"' 'dependencies = ["a-b>=2", "flask"]'
   contains "$(in_python check_uv_lock)" $'it lacks a-b>=2, flask from pyproject.toml. Run \'uv lock\' and commit the result.\nstatus 1'
-  lacks "$(FLYNN_DEFAULTS=0.5 in_python check_uv_lock)" 'status 1'
 }
 
 test_sites_are_built() {
@@ -239,7 +228,6 @@ test_sites_are_built() {
   contains "$(in_python "$build")" "add the line 'mkdocs' to requirements.txt"
   add_package mkdocs-1.6
   contains "$(in_python "$build")" '/runner/static public'
-  lacks "$(FLYNN_DEFAULTS=0.5 in_python "$build")" /runner/static
   placeholder main.py
   contains "$(in_python "$build")" '/runner/static public'
   put main.py 'import bot' 'bot.run()'

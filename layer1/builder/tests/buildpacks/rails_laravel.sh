@@ -45,11 +45,6 @@ test_laravel_keeps_its_database_and_configuration() {
   same "$(laravel_job DATABASE_URL=$postgres)" ,,
 }
 
-test_an_old_laravel_app_gets_no_defaults() {
-  export FLYNN_DEFAULTS=0.5
-  same "$(laravel_job DATABASE_URL=$postgres)" ,,
-}
-
 test_laravel_is_told_what_it_lacks() {
   touch artisan
   put config/session.php "'driver' => env('SESSION_DRIVER', 'database'),"

@@ -17,12 +17,6 @@ test_version_managers_are_read() {
   contains "$(value 06-go 'tool_version node')" 'Ignoring node ref:main in mise.toml'
 }
 
-test_old_apps_are_told_once_about_version_managers() {
-  put mise.toml 'tools.python = "3.12"'
-  same "$(FLYNN_DEFAULTS=0.5 value 04-python 'requested_python; requested_python')" \
-    ' !     Ignoring python 3.12 in mise.toml, because this app was first built without it. To use it, put the version in a file named .python-version'
-}
-
 test_each_language_uses_version_managers() {
   put .tool-versions 'python 3.12.4' 'java temurin-17.0.2+8' 'golang 1.25.1' 'rust 1.90.0'
   put pyproject.toml 'project.requires-python = ">=3.10"'
@@ -55,8 +49,6 @@ test_java_frameworks_trust_the_router() {
   same "$(java_variable SERVER_FORWARD_HEADERS_STRATEGY SERVER_FORWARD_HEADERS_STRATEGY=none)" none
   proxies=$(java_variable SERVER_TOMCAT_REMOTEIP_INTERNAL_PROXIES)
   same "$(printf '%s\n' 10.57.0.1 172.28.0.1 198.19.0.1 100.100.0.1 198.51.100.1 | grep -cxP "$proxies")" 4
-  put src/main/A.java 'request.getHeader("X-Forwarded-For")'
-  same "$(FLYNN_DEFAULTS=0.5 java_variable SERVER_FORWARD_HEADERS_STRATEGY)" ''
   put src/main/resources/application.yml 'server:' '  forward-headers-strategy: framework'
   same "$(java_variable SERVER_FORWARD_HEADERS_STRATEGY)" ''
   put pom.xml io.quarkus io.micronaut

@@ -41,7 +41,6 @@ test_an_app_with_a_hugo_site_keeps_its_buildpack() {
   detects Node.js package.json='{"scripts": {"build": "hugo"}, "devDependencies": {"hugo-extended": "*"}}'
   detects Node.js package.json='{"scripts": {"build": "hugo"}}' Aptfile=hugo
   detects Node.js package.json='{"scripts": {"start": "node api.js"}}'
-  FLYNN_DEFAULTS=0.5 detects Node.js package.json='{"scripts": {"start": "npm run api"}}'
   detects Procfile Procfile='web: bin/hugo server'
   detects 'Static site' static.json='{"root": "public"}' public/index.html=
 }
@@ -97,7 +96,6 @@ test_deno_leaves_working_apps_to_their_buildpacks() {
   detects Node.js package.json='{"scripts": {"build": "vite build"}}' deno.lock='{}'
   detects Node.js package.json='{"scripts": {"start": "deno run main.ts"}, "dependencies": {"deno": "2"}}'
   detects 'Static site' index.html=
-  FLYNN_DEFAULTS=0.5 detects Procfile Procfile='web: bin/server'
 }
 
 test_deno_starts_a_production_server() {
@@ -144,7 +142,6 @@ test_apps_that_need_no_unsupported_toolchain_are_built() {
   detects 'Static site' Site.sln= index.html=
   detects Node.js Tool.csproj= package.json='{"scripts": {"start": "node server.js"}}'
   detects Procfile Shop.csproj= Procfile='web: out/Shop'
-  FLYNN_DEFAULTS=0.5 detects 'Static site' Tool.csproj= index.html=
   detects Ruby _config.yml= Gemfile='gem "jekyll"' config.ru=
   detects Ruby _config.yml= Gemfile='gem "jekyll"' Procfile='web: bundle exec jekyll serve'
   detects 'Static site' _config.yml= _posts/a.md= Staticfile='root: _site' _site/index.html=
@@ -184,7 +181,6 @@ test_libraries_follow_production_npm_packages() {
   put package-lock.json '{"packages": {"node_modules/playwright": {"dev": true}, "node_modules/a/node_modules/puppeteer": {},' \
     '"node_modules/canvas": {"version": "2.11.2"}}}'
   same "$(needs)" 'canvas puppeteer'
-  same "$(FLYNN_DEFAULTS=0.5 needs)" puppeteer
 }
 
 test_an_app_that_selects_other_buildpacks_ignores_its_aptfile() {

@@ -22,6 +22,7 @@ text_enum! {
         IncompleteRestore = "incomplete-restore",
         UnverifiedServer = "unverified-server",
         DetachData = "detach-data",
+        NewBuildDefaults = "new-build-defaults",
     }
 }
 
@@ -49,6 +50,7 @@ impl Risk {
             Self::IncompleteRestore => "A restore leaves out what it cannot create",
             Self::UnverifiedServer => "A password is sent to a server that cannot be verified",
             Self::DetachData => "A service no longer sees the data that it has stored",
+            Self::NewBuildDefaults => "A build may change the app's versions, command or database",
         }
     }
 }

@@ -41,6 +41,7 @@ fn check_scope(risk: Risk, subject: &str) -> Result<()> {
         | Risk::RepositoryKey
         | Risk::InternetAccess
         | Risk::SharedDatabaseServer
+        | Risk::NewBuildDefaults
         | Risk::DetachData => (!subject.is_empty()).then_some("has no subject: leave it out"),
         Risk::UnverifiedServer => {
             subject.is_empty().then_some("needs a subject: add the one that the refusal names")

@@ -63,6 +63,10 @@ pub(crate) enum BuildError {
     NoRelease,
     #[error("cannot read the previous slug, which determines the default versions (push again)")]
     Defaults(#[source] ClientError),
+    #[error("cannot read the app's consents (push again)")]
+    Consents(#[source] ClientError),
+    #[error("{}. {}", .0.summary, .0.hint)]
+    Refused(Box<controller_api::Failure>),
     #[error("cannot start the build job")]
     Start(#[source] ClientError),
     #[error("cannot get the values of write-only variables")]
@@ -112,7 +116,7 @@ pub(super) async fn run(
             .await;
     }
     let defaults = if context.method == super::Method::Buildpack {
-        Some(defaults::for_build(context).await.map_err(BuildError::Defaults)?)
+        Some(defaults::for_build(context, &source, terminal).await?)
     } else {
         None
     };
@@ -186,6 +190,8 @@ fn may_still_run(error: &BuildError) -> bool {
         | BuildError::Image(_)
         | BuildError::NoKey
         | BuildError::Defaults(_)
+        | BuildError::Consents(_)
+        | BuildError::Refused(_)
         | BuildError::Values(_)
         | BuildError::Placeholder(_)
         | BuildError::NoRelease => false,

@@ -46,6 +46,9 @@ impl ReceiveError {
 
 /// A builder that was killed reports nothing.
 pub(super) fn from_build(error: BuildError) -> ReceiveError {
+    if let BuildError::Refused(failure) = error {
+        return ReceiveError::Refused(failure);
+    }
     let BuildError::Job(exit @ JobError::Exit { reason, tail, .. }) = &error else {
         return error.into();
     };

@@ -22,8 +22,8 @@ pub(crate) struct Projects {
     refusals: Vec<Value>,
     /// Whether the service `web` has only internal networks.
     is_internal: bool,
-    /// The consents of the project app.
-    consents: Vec<Value>,
+    /// The consents of the app.
+    pub(crate) consents: Vec<Value>,
     error: Option<&'static str>,
     is_running: bool,
     started: Vec<ComposeRequest>,

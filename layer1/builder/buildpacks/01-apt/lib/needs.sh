@@ -21,7 +21,7 @@ packages_for() {
 }
 
 # Version 2 has no binaries for arm64 or current releases of Node.js. The binaries that exist bring their own libraries.
-must_compile_canvas() { ! has_old_defaults && [[ $1 =~ ^[~^=]?[12](\.|$) ]]; }
+must_compile_canvas() { [[ $1 =~ ^[~^=]?[12](\.|$) ]]; }
 
 # Whether the Aptfile is installed. It is not if the app selects its buildpacks, and this is not one of them.
 uses_aptfile() { [ -f Aptfile ] && [ "${FLYNN_SELECTED:-}" != false ]; }

@@ -6,7 +6,7 @@ hugo_mirror() { echo "${HUGO_MIRROR:-https://github.com/gohugoio/hugo/releases}"
 # Version managers put the edition before the number.
 requested_hugo() {
   local requested=${HUGO_VERSION:-}
-  [ -n "$requested" ] || requested=$(FLYNN_DEFAULTS='' tool_version hugo hugo-extended) || exit
+  [ -n "$requested" ] || requested=$(tool_version hugo hugo-extended) || exit
   requested=$(sed -E 's/^extended([_-]withdeploy)?[_-]//; s/^v//; s/^latest$//' <<<"$requested")
   [[ $requested =~ ^([0-9]+\.[0-9]+(\.[0-9]+)?)?$ ]] || fail "invalid Hugo version \"$requested\": expected a number such as 0.160.1"
   echo "$requested"

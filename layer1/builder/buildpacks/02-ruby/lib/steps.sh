@@ -140,7 +140,6 @@ has_connection_pool() { [ -f config/database.yml ] || grep -qs '^    activerecor
 
 # Prints the start of the default command of a Rails app. The variable is not in the profile, because Sidekiq reads it too.
 rails_threads() {
-  if has_old_defaults; then return 0; fi
   if grep -qs '^[^#]*RAILS_MAX_THREADS' config/database.yml ||
     ! grep -qE '^[^#]*(rails/all|active_record/railtie)' config/application.rb; then
     echo "RAILS_MAX_THREADS=\${RAILS_MAX_THREADS:-$puma_threads} "
@@ -164,11 +163,11 @@ export RAILS_SERVE_STATIC_FILES="\${RAILS_SERVE_STATIC_FILES:-enabled}" RAILS_LO
 PROFILE
   remove_node_concurrency_profile
   extend_puma_timeout >>.profile.d/ruby.sh
-  if ! has_connection_pool && ! has_old_defaults; then
+  if ! has_connection_pool; then
     echo "export PUMA_MAX_THREADS=\"\${PUMA_MAX_THREADS:-\${MAX_THREADS:-$puma_threads}}\"" >>.profile.d/ruby.sh
   fi
   # Thruster listens on port 80 by default, and passes 3000 to the server as its PORT. A command may use that port itself.
-  if [[ $(web_command .) = *thrust* && $(web_command .) != *'$'?('{')PORT* ]] && ! has_old_defaults; then
+  if [[ $(web_command .) = *thrust* && $(web_command .) != *'$'?('{')PORT* ]]; then
     echo '[ "${PORT:-3000}" = 3000 ] || export HTTP_PORT="${HTTP_PORT:-$PORT}"' >>.profile.d/ruby.sh
   fi
 }

@@ -1,19 +1,16 @@
 # shellcheck shell=bash
 # The defaults of a Laravel app, and warnings about what it lacks. Sourced by bin/compile.
 
-# An app that ran without the defaults may depend on SQLite or on its log files.
-has_laravel_defaults() { [ -f artisan ] && ! has_old_defaults; }
-
 # The build needs them too, because a script may cache the configuration.
 use_laravel_defaults() {
-  has_laravel_defaults || return 0
+  [ -f artisan ] || return 0
   flynn_app=$build
   # shellcheck source=laravel-profile.sh
   . "$here/lib/laravel-profile.sh"
 }
 
 write_laravel_profile() {
-  has_laravel_defaults || return 0
+  [ -f artisan ] || return 0
   mkdir -p .profile.d
   {
     printf 'flynn_app=%q\n' "$build"
@@ -36,7 +33,7 @@ laravel_driver() {
 
 # Sessions, the cache and the queue use the database by default, so every page fails without its tables.
 check_laravel() {
-  has_laravel_defaults || return 0
+  [ -f artisan ] || return 0
   local drivers
   drivers=$(
     laravel_driver SESSION_DRIVER config/session.php

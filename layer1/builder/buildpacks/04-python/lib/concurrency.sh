@@ -9,12 +9,9 @@ add_gunicorn_defaults() {
   local site=(.venv/lib/python*/site-packages)
   installed gunicorn || return 0
   # A server that the build has added replaces a development server, which has threads.
-  if ! ${is_server_added:-false}; then
-    if has_old_defaults; then return 0; fi
-    if code_matches '^\w+ *= *sqlite3\.connect\(' && ! code_matches check_same_thread; then
-      echo 'gunicorn gets no threads, because the app has a global SQLite connection, which only one thread may use'
-      return 0
-    fi
+  if ! ${is_server_added:-false} && code_matches '^\w+ *= *sqlite3\.connect\(' && ! code_matches check_same_thread; then
+    echo 'gunicorn gets no threads, because the app has a global SQLite connection, which only one thread may use'
+    return 0
   fi
   add_module flynn_gunicorn <"$here/lib/flynn_gunicorn.py"
   echo 'import flynn_gunicorn' >"${site[0]}/flynn_gunicorn.pth"
@@ -57,12 +54,12 @@ single_process_reason() {
 
 # Usage: choose_workers DEFAULT_COMMAND
 choose_workers() {
-  local command reason='was first built by version 0.5.0 or earlier'
+  local command reason
   command=$(web_command .)
   command=${command:-$1}
   remove_node_concurrency_profile
   starts_workers "$command" || return 0
-  has_old_defaults || reason=$(single_process_reason "$command")
+  reason=$(single_process_reason "$command")
   if [ -n "$reason" ]; then
     [ -n "${WEB_CONCURRENCY:-}" ] || echo "WEB_CONCURRENCY defaults to 1, because the app $reason"
     write_concurrency_profile 512 1

@@ -17,13 +17,8 @@ django_package() {
 }
 
 is_channels_app() {
-  # Earlier versions knew the package only from the name of its settings.
-  if has_old_defaults && [ -z "$(django_settings "$target")" ]; then return 1; fi
   installed daphne && ! installed gunicorn && [ -f "$(dirname "$target")/$(django_package "$target")/asgi.py" ]
 }
-
-# Whether the default command loads the app through flynn_django.py.
-uses_flynn_django() { [ "$kind" = django ] && ! is_channels_app && { ${is_server_added:-false} || ! has_old_defaults; }; }
 
 django_command() {
   local package wsgi='' directory=${target%manage.py}
@@ -31,13 +26,11 @@ django_command() {
   [ -z "$directory" ] || printf 'cd %q && exec ' "${directory%/}"
   if is_channels_app; then
     echo "daphne --bind 0.0.0.0 --port \$PORT $package.asgi:application"
-  elif uses_flynn_django; then
+  else
     # A project with its own server has prepared wsgi.py for production, and may select other settings there.
     ${is_server_added:-false} || [ ! -f "$directory$package/wsgi.py" ] || wsgi=$package.wsgi
     sed "s/@SETTINGS@/$(django_settings "$target")/; s/@WSGI@/$wsgi/" "$here/lib/flynn_django.py" | add_module flynn_django
     echo "$gunicorn flynn_django"
-  elif [ -n "$package" ]; then
-    echo "$gunicorn $package.wsgi"
   fi
 }
 
@@ -88,7 +81,6 @@ check_django_settings() {
 migrate_sqlite() {
   if [ "$kind" != django ] || [[ $1 != "$top"/* ]] || is_on_volume "$1"; then return 0; fi
   if [ ! -s "$1" ]; then
-    ! has_old_defaults || return 0
     step "Creating the tables of ${1#"$build"/} ($2 migrate)"
     DJANGO_SETTINGS_MODULE=$3 python "$2" migrate --noinput --verbosity 0 </dev/null || { warn "$2 migrate failed (see above)" && return; }
   fi

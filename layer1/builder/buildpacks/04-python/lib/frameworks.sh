@@ -17,9 +17,9 @@ add_advice() {
 code_matches() { grep -rqsE --include='*.py' --exclude-dir={.venv,node_modules,tests} -e "$1" .; }
 
 # SQLAlchemy rejects the scheme postgres://. Code that replaces it must still find it, because it may add a driver's
-# name. Every app that worked with the old defaults has such code in some form.
+# name.
 needs_postgresql_scheme() {
-  has_package sqlalchemy && ! has_old_defaults && ! code_matches "[\"'^]postgres:/{0,2}[\"']|replace\( *[\"']postgres[\"']"
+  has_package sqlalchemy && ! code_matches "[\"'^]postgres:/{0,2}[\"']|replace\( *[\"']postgres[\"']"
 }
 
 # Gives the rest of the build the same URLs as jobs.
@@ -49,8 +49,6 @@ framework_profile() {
   if needs_postgresql_scheme; then cat "$here/lib/postgresql-scheme.sh"; fi
   # This overrides a committed .flaskenv or .env, which is meant for development.
   if has_package flask; then echo 'export FLASK_DEBUG="${FLASK_DEBUG:-0}"'; fi
-  # A Procfile that has worked without these variables may run the framework behind another server.
-  if has_old_defaults && has_procfile .; then return 0; fi
   listen_variables gradio GRADIO_SERVER_NAME GRADIO_SERVER_PORT
   listen_variables streamlit STREAMLIT_SERVER_ADDRESS STREAMLIT_SERVER_PORT
   if has_package streamlit; then echo 'export STREAMLIT_SERVER_HEADLESS="${STREAMLIT_SERVER_HEADLESS:-true}"'; fi

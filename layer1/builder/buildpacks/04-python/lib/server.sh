@@ -14,9 +14,9 @@ has_package() { [ -n "$(find .venv/lib/python*/site-packages -maxdepth 1 -iname 
 # Usage: add_module NAME. Installs the module on standard input.
 add_module() { cat >"$(echo .venv/lib/python*/site-packages)/$1.py"; }
 
-# Fails the build, unless the app may work anyway: earlier versions accepted it, or another buildpack may start it.
+# Fails the build, unless another buildpack may start the app.
 cannot_work() {
-  if has_old_defaults || [ "${FLYNN_SELECTED:-}" = true ]; then warn "$@"; else fail "$@"; fi
+  if [ "${FLYNN_SELECTED:-}" = true ]; then warn "$@"; else fail "$@"; fi
 }
 
 # Sets $kind, $target and $import_path as find_app.py describes them. The kind can also be django, whose target is
@@ -27,13 +27,9 @@ find_app() {
     found=procfile
   elif [ -f manage.py ]; then
     found=$'django\nmanage.py'
-  elif has_old_defaults; then
-    found=$(find_app_with_old_defaults)
   fi
   if [ -z "$found" ] && has_package django && [ -n "$(find_manage_py)" ]; then found=$'django\n'$(find_manage_py); fi
   [ -n "$found" ] || found=$(/usr/bin/python3 -I "$here/lib/find_app.py")
-  # An app that had no web process must not get one that may exit at once.
-  if has_old_defaults && [[ $found = script* ]]; then found=none; fi
   { read -r kind; read -r target; read -r import_path; } <<<"$found"$'\n\n'
 }
 

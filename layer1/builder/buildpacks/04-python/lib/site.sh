@@ -60,7 +60,7 @@ documents_an_app() {
 build_site() {
   local file generators generator output command
   file=$(site_configuration)
-  if [ -z "$file" ] || has_old_defaults || documents_an_app "$file"; then return 0; fi
+  if [ -z "$file" ] || documents_an_app "$file"; then return 0; fi
   read -ra generators <<<"$(site_generators "$file")"
   [ -n "$(first_installed "${generators[@]}")" ] || install_site_dependencies "${generators[@]}"
   generator=$(first_installed "${generators[@]}")

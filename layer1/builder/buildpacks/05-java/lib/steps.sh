@@ -118,11 +118,6 @@ configures() {
   grep -rqsiE --include='application*.properties' --include='application*.y*ml' --exclude-dir={test,test-classes} "^[^#]*($1)" .
 }
 
-# Tomcat removes this header once it has taken the client's address from it, which would break code that works today.
-reads_client_header() {
-  has_old_defaults && grep -rqsiE --include='*.'{java,kt,groovy,scala} --exclude-dir=test 'x[-_]forwarded[-_]for' .
-}
-
 # Usage: port_variable NAME. A job without a port keeps the app's own setting.
 port_variable() { echo "[ -z \"\${PORT:-}\" ] || $(default_variable "$1" '"$PORT"')"; }
 
@@ -133,7 +128,7 @@ default_variable() { printf '[ -n "${%s:-}" ] || export %s=%s\n' "$1" "$1" "$2";
 framework_profile() {
   # Tomcat's own list lacks 198.18.0.0/15, which can contain the job network and therefore the router.
   local private='(10|127|169\.254|172\.(1[6-9]|2\d|3[01])|192\.168|100\.(6[4-9]|[7-9]\d|1[01]\d|12[0-7])|198\.1[89])\..*'
-  if build_mentions 'org\.springframework\.boot' && ! configures 'forward[-_]?headers|remote[-_]?ip|internal[-_]?proxies' && ! reads_client_header; then
+  if build_mentions 'org\.springframework\.boot' && ! configures 'forward[-_]?headers|remote[-_]?ip|internal[-_]?proxies'; then
     default_variable SERVER_FORWARD_HEADERS_STRATEGY native
     echo '[ -n "${SERVER_TOMCAT_REMOTEIP_INTERNALPROXIES:-}" ] ||'
     default_variable SERVER_TOMCAT_REMOTEIP_INTERNAL_PROXIES "'$private|0:0:0:0:0:0:0:1|::1|f[cd]..:.*|fe[89ab].:.*'"

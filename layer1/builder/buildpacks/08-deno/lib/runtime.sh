@@ -6,7 +6,7 @@ deno_package=@deno/${arch_name[deno]}
 
 requested_deno() {
   local requested
-  requested=$(FLYNN_DEFAULTS='' tool_version deno) || exit
+  requested=$(tool_version deno) || exit
   [ -n "$requested" ] || [ ! -f .dvmrc ] || requested=$(head -n 1 .dvmrc | tr -d '[:space:]')
   requested=${requested#v}
   [[ $requested =~ ^([0-9]+(\.[0-9]+){0,2})?$ ]] || fail "invalid Deno version \"$requested\": expected a number such as 2 or 2.5.6"

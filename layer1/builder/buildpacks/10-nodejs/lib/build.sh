@@ -47,7 +47,7 @@ build_script() {
 
 # Whether nothing else says how to run the app, and no output is committed for the file server.
 is_unbuilt_site() {
-  ! has_old_defaults && ! has_procfile . && ! has_usable_start_script && [ ! -f static.json ] && [ ! -f Staticfile ] && [ ! -f server.js ]
+  ! has_procfile . && ! has_usable_start_script && [ ! -f static.json ] && [ ! -f Staticfile ] && [ ! -f server.js ]
 }
 
 # The Next.js cache speeds up the next build but is not needed at run time.

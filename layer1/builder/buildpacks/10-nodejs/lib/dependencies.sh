@@ -74,7 +74,7 @@ configure_pnpm() {
   # Install scripts that nobody has approved are skipped with a warning, as before version 11.
   grep -qs '^strictDepBuilds:' pnpm-workspace.yaml || pnpm_default strict_dep_builds false
   # The buildpack installs the Node.js of devEngines.
-  has_old_defaults || [[ $(dev_engines runtime) != node\ * ]] || pnpm_default runtime false
+  [[ $(dev_engines runtime) != node\ * ]] || pnpm_default runtime false
   # A cached result of an install script misses changes of the project, and lacks a browser that the script downloads.
   export npm_config_side_effects_cache=false pnpm_config_side_effects_cache=false
 }

@@ -41,7 +41,7 @@ choose_manager() {
       'keep the one you use, remove the others from the repository, and push again'
   fi
   requested=$(package .packageManager)
-  [ -n "$requested" ] || requested=$(development_managers | sed -n '1s/ /@/p')
+  [ -n "$requested" ] || requested=$(dev_engines packageManager | sed -n '1s/ /@/p')
   [ -n "$requested" ] || requested=$(package '.engines // {} | [("npm", "pnpm", "yarn", "bun") as $name | select(has($name)) | $name][0]')
   if [ -f bun.lock ] || [ -f bun.lockb ]; then
     if [ "${#locks[@]}" -eq 0 ] || [[ $requested = bun@* ]]; then
@@ -68,19 +68,16 @@ requested_manager() {
   requested=$(exact_manager "$1")
   [ -n "$requested" ] || [ "$1" != pnpm ] || requested=$(locked_pnpm)
   [ -n "$requested" ] || requested=$(package ".engines.$1")
-  [ -n "$requested" ] || requested=$(development_managers | sed -n "s/^$1 \([^+]*\).*/\1/p" | head -n 1)
-  [ -n "$requested" ] || has_old_defaults || requested=$(volta_version "$1")
+  [ -n "$requested" ] || requested=$(dev_engines packageManager | sed -n "s/^$1 \([^+]*\).*/\1/p" | head -n 1)
+  [ -n "$requested" ] || requested=$(volta_version "$1")
   [ -n "$requested" ] || [ -f ".$1-version" ] || requested=$(tool_version "$1")
   [ -n "$requested" ] || requested=$("$1_of_lock")
   echo "$requested"
 }
 
-# Earlier versions ignored devEngines, which worked only if npm accepted it.
-development_managers() { if ! has_old_defaults || refuses_npm; then dev_engines packageManager; fi; }
-
 # pnpm locks the version that devEngines selects, and would download it in every job.
 locked_pnpm() {
-  [ -f pnpm-lock.yaml ] && [ -n "$(development_managers)" ] || return 0
+  [ -f pnpm-lock.yaml ] && [ -n "$(dev_engines packageManager)" ] || return 0
   sed -nE '/^ +packageManagerDependencies:/,/^[^ ]/{/^ +pnpm:/,/version:/s/^ +version: *([0-9][0-9A-Za-z.-]*).*/\1/p}' pnpm-lock.yaml
 }
 
@@ -101,9 +98,7 @@ pnpm_of_lock() {
 
 # Versions 9 to 12 write the same lock file, but read their settings from different places.
 current_pnpm() {
-  if has_old_defaults && { [ ! -f pnpm-workspace.yaml ] || grep -q '^packages *:' pnpm-workspace.yaml; }; then
-    echo 9
-  elif [ -n "$(package .pnpm)" ] || grep -qsE '^(only|never|ignored)BuiltDependencies' pnpm-workspace.yaml ||
+  if [ -n "$(package .pnpm)" ] || grep -qsE '^(only|never|ignored)BuiltDependencies' pnpm-workspace.yaml ||
     grep -qsE '^[a-z-]*(hoist|linker|peer|workspace|shamefully|symlink)[a-z-]*(\[\])? *=' .npmrc; then
     echo 10
   else

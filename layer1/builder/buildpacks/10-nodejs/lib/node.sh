@@ -26,7 +26,7 @@ requested_node() {
   range=$(resolve_node_alias "$range")
   for directory in "$root" "$PWD"; do
     allowed=$(cd "$directory" && dev_engines runtime | sed -n 's/^node $/*/p; s/^node //p' | paste -sd '|' | sed -E 's/\|+/||/g')
-    [ -z "$range" ] || [ -z "$allowed" ] || has_old_defaults || range=$("$here/lib/narrow.cjs" "$range" "$allowed")
+    [ -z "$range" ] || [ -z "$allowed" ] || range=$("$here/lib/narrow.cjs" "$range" "$allowed")
   done
   echo "$range"
 }
@@ -47,17 +47,13 @@ development_node() {
   local range
   range=$(volta_version node)
   [ -n "$range" ] || range=$(dev_engines runtime | sed -n 's/^node \(.\)/\1/p' | head -n 1)
-  if [ -n "$range" ] && has_old_defaults; then
-    warn_once "Ignoring Node.js $range in volta or devEngines, because this app was first built without it. To use it, $(version_advice node)"
-  else
-    echo "$range"
-  fi
+  echo "$range"
 }
 
 # The active LTS version at the time of the app's first build.
 default_node() {
   local month=${FLYNN_DEFAULTS:-$(date -u +%Y-%m)}
-  if has_old_defaults; then echo 22.x; else echo "$(newest_lts "${month%-*}" $((10#${month#*-}))).x"; fi
+  echo "$(newest_lts "${month%-*}" $((10#${month#*-}))).x"
 }
 
 # The newest LTS major version in a given year and month. LTS begins in October: for every even release up to 26 (2026),

@@ -20,7 +20,7 @@ PROFILE
     echo "export $name=\"\${$name:-$value}\""
   done < <(server_variables) >>.profile.d/nodejs.sh
   # Node.js does not read the variable; an app that starts several processes does, with throng or pm2 for example.
-  if [[ $(web_command .) =~ $node_command ]] && ! has_old_defaults; then write_concurrency_profile '${WEB_MEMORY:-512}'; fi
+  if [[ $(web_command .) =~ $node_command ]]; then write_concurrency_profile '${WEB_MEMORY:-512}'; fi
   if [ -n "${FLYNN_EXPORT:-}" ]; then
     echo "export PATH=\"$programs:$build/node_modules/.bin:\$PATH\" npm_config_nodedir=\"$npm_config_nodedir\"" >"$FLYNN_EXPORT"
   fi

@@ -22,11 +22,9 @@ prune() {
 # Prints the development dependencies that the app's processes and its release command use.
 used_development_packages() {
   local start=()
-  if ! has_procfile . && has_old_defaults; then
-    ! starts_with_tool || return 0
-  elif ! has_procfile .; then
+  if ! has_procfile .; then
     # bin/release reports a missing command.
-    start=("$(start_command 2>/dev/null || true)")
+    start=("$(start_command 2>/dev/null)") || true
   fi
   /usr/bin/python3 -I "$here/lib/commands.py" "$root" "${start[@]}"
 }
@@ -64,7 +62,7 @@ prune_plug_and_play() {
 # nothing suggests that another command needs the packages. Called by bin/release, which only the app's own buildpack runs.
 remove_unused_modules() {
   local command=$1 output link
-  [ -f "${TMPDIR:-/tmp}/node-pruned" ] && [ -d node_modules ] && ! has_old_defaults || return 0
+  [ -f "${TMPDIR:-/tmp}/node-pruned" ] && [ -d node_modules ] || return 0
   if [[ $command = *' start' && $command != 'next start' ]] && ! has_script prestart; then command=$(script start); fi
   case $command in
     *[\;\&\|\\]*) return 0 ;;

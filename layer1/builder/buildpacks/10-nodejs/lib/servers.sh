@@ -11,7 +11,7 @@ built_server() {
   elif [ -n "$nitro" ]; then printf '%s %q\n' "$(nitro_runtime "$nitro")" "$nitro/server/index.mjs"
   elif [ -f build/index.js ] && depends_on @sveltejs/kit; then echo 'node build'
   elif [ -f dist/server/entry.mjs ] && depends_on astro; then echo 'node dist/server/entry.mjs'
-  elif is_spa_mode && ! has_old_defaults; then return 0
+  elif is_spa_mode; then return 0
   elif [ -f build/server/index.js ] && depends_on @react-router/serve; then echo 'react-router-serve build/server/index.js'
   elif [ -f build/server/index.js ] && depends_on @remix-run/serve; then echo 'remix-serve build/server/index.js'
   elif [ -n "$angular" ]; then printf 'node %q\n' "$angular/server.mjs"
@@ -74,7 +74,7 @@ prepare_server() {
   local standalone handler name
   standalone=$(next_standalone)
   # This server changes to its own directory. Only in the app's directory do relative paths lead to its volumes.
-  if [ -n "$standalone" ] && ! has_old_defaults; then cp -n "$standalone/server.js" next-server.js; fi
+  if [ -n "$standalone" ]; then cp -n "$standalone/server.js" next-server.js; fi
   for name in public .next/static; do
     if [ -n "$standalone" ] && [ -d "$name" ]; then link_into "$name" "$standalone/$name"; fi
   done

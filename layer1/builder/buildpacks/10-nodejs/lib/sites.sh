@@ -57,7 +57,7 @@ created_sites() {
 has_new_scripts() { [ -n "$(find "./$1" -type f -name '*js' -cnewer "$2" -print -quit)" ]; }
 
 # Whether the build's output is all that can be the app. The build of a server or library may write documentation.
-has_only_a_build() { ! has_old_defaults && [ ! -f index.html ] && [ -z "$(main_file)" ]; }
+has_only_a_build() { [ ! -f index.html ] && [ -z "$(main_file)" ]; }
 
 # Whether a build tool generates the conventional directory. Most tools have their sources in public.
 is_built() {

@@ -3,15 +3,13 @@
 
 start_command() {
   local command=
-  ! has_old_defaults || command=$(old_start_command)
-  if [ -z "$command" ] && has_usable_start_script && ! is_start_script_broken && ! is_start_script_outdated; then
+  if has_usable_start_script && ! is_start_script_broken && ! is_start_script_outdated; then
     command="$(script_runner) start"
   fi
   [ -n "$command" ] || command=$(built_server)
   [ -n "$command" ] || command=$(serve_script)
   [ -n "$command" ] || command=$(built_site)
   [ -n "$command" ] || command=$(declared_server)
-  if [ -z "$command" ] && has_old_defaults && has_script start && ! is_start_script_broken; then command="$(script_runner) start"; fi
   has_procfile . || explain_start_command "$command"
   echo "$command"
 }
@@ -82,7 +80,7 @@ declared_server() {
   elif [ -f index.html ] || [ -f static.json ] || [ -f Staticfile ]; then
     # The builder refuses this if it would serve the sources of a project that is built.
     echo '/runner/static'
-  elif [ -n "$(main_file)" ] && ! has_old_defaults; then
+  elif [ -n "$(main_file)" ]; then
     printf 'node %q\n' "$(main_file)"
   fi
 }
@@ -110,8 +108,6 @@ explain_missing_server() {
   if [ -n "$(missing_start_file)" ]; then
     fail "the start script runs $(missing_start_file), which is not in the repository and which the build did not create:" \
       'correct the path, or add a build script that creates the file'
-  elif has_old_defaults; then
-    return 0
   elif [ -n "$platform" ]; then
     fail "this project is built for $platform, so it has no server to run: select its framework's adapter or preset for Node.js"
   elif has_script start; then
