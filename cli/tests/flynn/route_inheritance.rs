@@ -227,4 +227,15 @@ async fn another_app_opens_a_restricted_service_only_on_purpose() {
     for words in ["add x.test --public", "add x.test/api", "add tcp --public", "add a.test/docs"] {
         demo.succeeds(&format!("-a other route {words} -s demo-web")).await;
     }
+    assert_eq!(demo.api().unsafe_apps().await.unwrap(), []);
+
+    // Version 0.6.0 added such routes without `--public`.
+    for condition in ["domain = 'x.test'", "type = 'tcp'"] {
+        demo.sql(&format!("UPDATE routes SET settings = '{{}}' WHERE {condition}")).await;
+        let listed = demo.api().unsafe_apps().await.unwrap();
+        assert!(listed.len() == 1 && listed[0].app == "other", "{listed:?}");
+        let keep_open = listed[0].fix.split('`').nth(3).unwrap();
+        demo.succeeds(keep_open.trim_start_matches("flynn ")).await;
+        assert_eq!(demo.api().unsafe_apps().await.unwrap(), []);
+    }
 }

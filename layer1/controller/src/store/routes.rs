@@ -112,6 +112,16 @@ pub(crate) async fn of_others_to(db: &impl Db, app: &AppId, service: &str) -> Re
     all(db, &query, &[&parent(app), &service], from_row).await
 }
 
+/// The routes to services for which another app may have a restricted route.
+pub(crate) async fn to_services_restricted_by_others(db: &impl Db) -> Result<Vec<Route>> {
+    let query = format!(
+        "{SELECT} WHERE deleted_at IS NULL AND EXISTS (SELECT 1 FROM routes AS other \
+           WHERE other.deleted_at IS NULL AND other.service = routes.service \
+             AND other.parent_ref <> routes.parent_ref AND other.{MAY_RESTRICT})"
+    );
+    uncached::all(db, &query, &[], from_row).await
+}
+
 /// The routes of an app, and those of any app on its domains or on `domain`.
 pub(crate) async fn around(db: &impl Db, app: &AppId, domain: &str) -> Result<Vec<Route>> {
     let query = format!(

@@ -18,7 +18,7 @@ use serde_json::Value;
 use self::rules::{Access, Origin, Routes, serves};
 use super::{ClusterDomain, is_whole_domain, label, limits};
 use crate::apps::site_access;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::state::Controller;
@@ -74,24 +74,10 @@ pub(super) async fn inherit(
 /// Refuses a route that is still open after [`inherit`] if another app restricts its service. Passwords are not copied
 /// from there, because later changes would not reach the copy.
 pub(super) async fn refuse_bypass(change: &Change<'_>, app: &AppId, route: &Route) -> Result<()> {
+    if !bypasses_other_app(change.tx(), app, route).await? {
+        return Ok(());
+    }
     let is_port = route.kind == RouteKind::Tcp;
-    if !(is_port || serves(route)) || route.restricts_access() || route.is_public() {
-        return Ok(());
-    }
-    let db = change.tx();
-    let others = store::routes::of_others_to(db, app, &route.service).await?;
-    if !others.iter().any(|other| serves(other) && other.restricts_access())
-        || store::apps::find(db, app.as_str()).await?.is_system()
-    {
-        return Ok(());
-    }
-    if !is_port {
-        // A path opens nothing that the route above it already serves.
-        let around = store::routes::around(db, app, &route.domain).await?;
-        if !Routes::new(store::routes::parent(app), around).is_entry(route) {
-            return Ok(());
-        }
-    }
     let restrict =
         if is_port { "" } else { "Restrict this route with `--add-user` or `--allow`. " };
     Err(Error::invalid(format!(
@@ -99,6 +85,26 @@ pub(super) async fn refuse_bypass(change: &Change<'_>, app: &AppId, route: &Rout
          it to everybody, add `--public`",
         route.service
     )))
+}
+
+/// Whether a route of `app` opens a service that another app's route restricts, without being public on purpose.
+async fn bypasses_other_app(db: &impl GenericClient, app: &AppId, route: &Route) -> Result<bool> {
+    let is_port = route.kind == RouteKind::Tcp;
+    if !(is_port || serves(route)) || route.restricts_access() || route.is_public() {
+        return Ok(false);
+    }
+    let others = store::routes::of_others_to(db, app, &route.service).await?;
+    if !others.iter().any(|other| serves(other) && other.restricts_access())
+        || store::apps::find(db, app.as_str()).await?.is_system()
+    {
+        return Ok(false);
+    }
+    if is_port {
+        return Ok(true);
+    }
+    // A path opens nothing that the route above it already serves.
+    let around = store::routes::around(db, app, &route.domain).await?;
+    Ok(Routes::new(store::routes::parent(app), around).is_entry(route))
 }
 
 /// Drops what applies only to one request, and the mark `public` of a restricted route.
@@ -202,7 +208,7 @@ pub(super) async fn spread(
         return Err(Error::invalid(format!(
             "{} cannot follow, because a TCP port has no restrictions. {}",
             label(port),
-            port_fix(&app.name, port)
+            bypass_fix(&app.name, port)
         )));
     }
 
@@ -266,8 +272,8 @@ fn undecided_error(route: &Route, others: &BTreeSet<String>) -> Error {
     ))
 }
 
-fn port_fix(app: &str, port: &Route) -> String {
-    let id = port.full_id().unwrap_or_default();
+fn bypass_fix(app: &str, route: &Route) -> String {
+    let id = route.full_id().unwrap_or_default();
     format!(
         "Remove it with `flynn -a {app} route remove {id}`, or keep it open with `flynn -a {app} route update {id} --public`"
     )
@@ -306,7 +312,7 @@ pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp
     let ids =
         Vec::from_iter(stored.iter().filter_map(|route| Some(app_of(route).ok()?.to_string())));
     let apps = store::apps::with_ids(db, &ids).await?;
-    let mut found = Vec::new();
+    let mut found: Vec<UnsafeApp> = Vec::new();
     for app in apps.iter().filter(|app| !app.is_system()) {
         let name = &app.name;
         let owner = store::routes::parent(&store::apps::id(app)?);
@@ -329,8 +335,33 @@ pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp
         found.extend(routes.open_ports().into_iter().map(|port| UnsafeApp {
             app: name.clone(),
             problem: format!("{} bypasses the restrictions of its service's domains", label(port)),
-            fix: port_fix(name, port),
+            fix: bypass_fix(name, port),
         }));
+    }
+    // A port can bypass a route of its own app and one of another app.
+    for app in bypassing_apps(db).await? {
+        if found.iter().all(|listed| listed.fix != app.fix) {
+            found.push(app);
+        }
+    }
+    Ok(found)
+}
+
+/// The apps with an open route to a service that another app restricts.
+async fn bypassing_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp>> {
+    let mut found = Vec::new();
+    for route in store::routes::to_services_restricted_by_others(db).await? {
+        let Ok(id) = app_of(&route) else { continue };
+        let Some(app) = optional(store::apps::find(db, id.as_str()).await)? else { continue };
+        if !bypasses_other_app(db, &id, &route).await? {
+            continue;
+        }
+        let problem = format!(
+            "{} bypasses the restrictions of another app's route to the service {}",
+            label(&route),
+            route.service
+        );
+        found.push(UnsafeApp { fix: bypass_fix(&app.name, &route), app: app.name, problem });
     }
     Ok(found)
 }
