@@ -1,7 +1,8 @@
-//! What a former team keeps of an app's databases, and how that is taken away.
+//! What a former team keeps of an app, and how that is taken away.
 
 use fixture::{Call, FakeProvider, TestCluster};
 use kit_http::ApiError;
+use serde_json::json;
 
 use crate::invocation::TestUser;
 
@@ -23,6 +24,7 @@ impl Setup {
         let (_, new) = cluster.team_server("new", "17").await;
         cluster.app("shop").await;
         cluster.api().move_app("shop", "old").await.unwrap();
+        cluster.settle("shop").await;
         let added = user.flynn("-a shop resource add postgres").await;
         assert_eq!(added.status, 0, "{added:?}");
         Self { cluster, user, old, new }
@@ -85,6 +87,7 @@ async fn one_request_moves_the_database_and_then_rotates_its_password() {
     let moved = setup.cluster.put("/apps/shop/team", r#"{"team": "new"}"#).await.ok();
     let moved: controller_api::MovedApp = serde_json::from_value(moved).unwrap();
     assert_eq!(moved.exposed, []);
+    assert_eq!(moved.restart, None, "the operations deploy the app");
     pause.reached().await;
     let waited = "SELECT 1 FROM worker_jobs JOIN operations ON operations.id::text = task ->> 'id' \
          WHERE request ->> 'kind' = 'rotate' AND due_at > operations.created_at + interval '1 second'";
@@ -151,4 +154,90 @@ async fn a_server_that_keeps_another_teams_removed_database_needs_a_second_confi
     let output = setup.user.flynn_answering(&remove, "yes\nyes\n").await;
     assert_eq!(output.status, 0, "{output:?}");
     assert_eq!(setup.cluster.api().removed_resources("postgres").await.unwrap(), []);
+}
+
+/// The app `shop` in the team `default`, with one running job, and the empty team `new`.
+async fn without_database() -> (TestCluster, TestUser) {
+    let cluster = TestCluster::start().await;
+    cluster.team("new").await;
+    cluster.app("shop").await;
+    let user = TestUser::of(&cluster);
+    (cluster, user)
+}
+
+async fn running_jobs(cluster: &TestCluster) -> Vec<controller_api::JobUuid> {
+    let jobs = cluster.api().jobs("shop").await.unwrap().into_iter();
+    let running = jobs.filter(|job| job.state == Some(controller_api::JobState::Up));
+    running.filter_map(|job| job.uuid).collect()
+}
+
+#[tokio::test]
+async fn a_move_replaces_the_running_jobs() {
+    let (cluster, user) = without_database().await;
+    let before = running_jobs(&cluster).await;
+
+    let output = user.flynn("-a shop team move new").await;
+
+    assert_eq!(output.status, 0, "{output:?}");
+    let after = running_jobs(&cluster).await;
+    assert!(before.len() == 1 && after.len() == 1 && before != after, "{before:?} {after:?}");
+}
+
+#[tokio::test]
+async fn a_move_is_refused_while_a_job_would_stay_in_the_former_network() {
+    let (cluster, user) = without_database().await;
+    cluster.kill_worker().await;
+    cluster.api().restart("shop", "").await.unwrap();
+    let refused = user.flynn("-a shop team move new").await;
+    assert!(refused.status == 1 && refused.err.contains("during a deployment"), "{refused:?}");
+
+    let uuid = crate::demo::uuid(1);
+    let release = cluster.release("shop").await;
+    let job = json!({
+        "id": format!("host0-{uuid}"), "uuid": uuid, "host_id": "host0", "app": release["app_id"],
+        "release": release["id"], "state": "up",
+    });
+    cluster.put(&format!("/apps/shop/jobs/{uuid}"), &job.to_string()).await.ok();
+    let refused = user.flynn("-a shop team move new").await;
+    let command = format!("`flynn -a shop kill host0-{uuid}`");
+    assert!(refused.status == 1 && refused.err.contains(&command), "{refused:?}");
+    assert_eq!(cluster.api().app("shop").await.unwrap().team_name(), "default");
+}
+
+#[tokio::test]
+async fn a_move_is_refused_until_the_drains_are_removed() {
+    let (cluster, user) = without_database().await;
+    let insert = "INSERT INTO drains (id, app_id, format, url) \
+         SELECT gen_random_uuid(), id, 'json', 'https://logs.example/' FROM apps WHERE name = 'shop'";
+    cluster.sql(insert).await;
+
+    let refused = user.flynn("-a shop team move new").await;
+    assert!(refused.status == 1 && refused.err.contains("drain remove"), "{refused:?}");
+
+    let fix = refused.err.split('`').nth(1).unwrap().trim_start_matches("flynn ");
+    for words in [fix, "-a shop team move new"] {
+        let output = user.flynn(words).await;
+        assert_eq!(output.status, 0, "{words}: {output:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_redis_server_moves_with_its_app_and_gets_a_new_password() {
+    let (cluster, user) = without_database().await;
+    assert_eq!(user.flynn("-a shop resource add redis").await.status, 0);
+    let before = cluster.env("shop").await;
+    let name = &before["FLYNN_REDIS"];
+    let kind = controller_api::ServerKind::Dedicated;
+    let server = controller_api::App::team_server(name, "default", kind, "redis", "redis", "redis");
+    cluster.post("/apps", &json!({ "name": name }).to_string()).await.ok();
+    let meta = json!(server.meta);
+    cluster.sql(&format!("UPDATE apps SET meta = '{meta}' WHERE name = '{name}'")).await;
+    cluster.sql(&format!("UPDATE resources SET server = '{name}'")).await;
+
+    let output = user.flynn("-a shop team move new").await;
+
+    assert_eq!(output.status, 0, "{output:?}");
+    assert_eq!(cluster.api().app(name).await.unwrap().team_name(), "new");
+    assert_ne!(cluster.env("shop").await["REDIS_PASSWORD"], before["REDIS_PASSWORD"]);
+    assert_eq!(cluster.api().exposed_databases().await.unwrap(), []);
 }

@@ -1,10 +1,11 @@
-//! `flynn team move`. One request starts all moves and rotations, so they continue when this process exits.
+//! `flynn team move`. One request starts all moves, rotations and restarts, so they continue when this process exits.
 
 use controller_api::Operation;
 
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::database::operation;
+use crate::deploy;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
@@ -33,6 +34,16 @@ pub(super) async fn run(
         false => format!("Moved {app} from team {} to team {team}.", moved.old_team),
     })?;
     context.warn(&moved.warnings)?;
+    if let Some(restart) = &moved.restart {
+        context.stderr("Restarting its jobs in the new team's network...")?;
+        context.warn(restart.restart.iter().flat_map(|plan| &plan.warnings))?;
+        deploy::finish(controller, app, restart, context).await.map_err(|error| {
+            error.hint(format!(
+                "the app is in its new team, but its jobs may still be in the former team's network: run \
+                 `flynn -a {app} restart`"
+            ))
+        })?;
+    }
     follow(controller, app, moved.operations, context).await
 }
 

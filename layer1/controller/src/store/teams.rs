@@ -1,6 +1,6 @@
 //! Queries of teams and of their apps.
 
-use controller_api::Timestamp;
+use controller_api::{META_DATABASE_PROVIDER, META_DATABASE_SERVER, Timestamp};
 use kit_ids::AppId;
 
 use super::change::Change;
@@ -32,7 +32,7 @@ pub(crate) async fn lock_and_count_apps(change: &Change<'_>, name: &str) -> Resu
     execute(change.tx(), "SELECT 1 FROM teams WHERE name = $1 FOR UPDATE", &[&name]).await?;
     let query = "SELECT count(*) FROM apps WHERE team = $1 AND deleted_at IS NULL \
          AND NOT (meta ? $2::text AND meta @> '{\"flynn-system-app\": \"true\"}')";
-    scalar(change.tx(), query, &[&name, &controller_api::META_DATABASE_SERVER]).await
+    scalar(change.tx(), query, &[&name, &META_DATABASE_SERVER]).await
 }
 
 pub(crate) async fn delete(change: &Change<'_>, name: &str) -> Result<()> {
@@ -44,6 +44,27 @@ pub(crate) async fn move_app(change: &Change<'_>, app: &AppId, team: &str) -> Re
     super::consents::remove_single_use(change, app).await?;
     let query = "UPDATE apps SET team = $2, updated_at = now() WHERE id = $1::text::uuid";
     execute(change.tx(), query, params! { app.as_str(), team }).await
+}
+
+/// Gives a team the servers of the Redis databases that the app owns. Each has no other database. Returns their IDs.
+pub(crate) async fn take_redis_servers(
+    change: &Change<'_>,
+    app: &AppId,
+    team: &str,
+) -> Result<Vec<AppId>> {
+    let query = "UPDATE apps SET team = $2, updated_at = now() \
+         WHERE deleted_at IS NULL AND team <> $2 AND meta ? $3::text AND meta ->> $4::text = 'redis' \
+           AND name IN (SELECT server FROM resources WHERE owner_id = $1::text::uuid AND resources.deleted_at IS NULL) \
+         RETURNING id::text AS id";
+    let values = params! { app.as_str(), team, META_DATABASE_SERVER, META_DATABASE_PROVIDER };
+    all(change.tx(), query, values, |row| rows::parsed(row, "id")).await
+}
+
+/// The ID of one of the app's running one-off jobs.
+pub(crate) async fn running_one_off_job(db: &impl Db, app: &AppId) -> Result<Option<String>> {
+    let query = "SELECT coalesce(cluster_id, uuid::text) AS id FROM jobs \
+         WHERE app_id = $1::text::uuid AND type = '' AND state IN ('starting', 'up') LIMIT 1";
+    first(db, query, &[&app.as_str()], |row| rows::text(row, "id")).await
 }
 
 /// Whether the app has jobs that stay in their team's network after a move.

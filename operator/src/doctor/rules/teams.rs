@@ -57,7 +57,7 @@ fn wrong_group(report: &ClusterReport) -> Vec<Finding> {
 
 /// What a former team keeps of a database after its app has moved.
 fn exposed_database(database: &ExposedDatabase) -> Vec<Finding> {
-    let ExposedDatabase { app, team, provider, .. } = database;
+    let ExposedDatabase { app, team, .. } = database;
     let subject = format!("the {} of app {app}", database.label());
     let command = format!("flynn -a {app} team move {team}");
     let mut found = Vec::new();
@@ -67,10 +67,7 @@ fn exposed_database(database: &ExposedDatabase) -> Vec<Finding> {
             format!("{subject} is on a server of team {other}"),
         )
         .why("that team can read the server's log, which may quote statements and data");
-        found.push(finding.next(match database.can_move() {
-            true => command.clone(),
-            false => format!("flynn -a {app} resource add {provider} --as NAME"),
-        }));
+        found.push(finding.next(command.clone()));
     }
     if !database.password_teams.is_empty() {
         let teams = database.password_teams.join(", ");

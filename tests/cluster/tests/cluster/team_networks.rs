@@ -58,8 +58,7 @@ fn apps_connect_only_within_their_team() {
         let url = format!("http://cherry.{DOMAIN}/");
         until("the router serves the team's app", async || platform.fetch(&url).is_ok()).await?;
 
-        api.move_app("cherry", "net-blue").await?;
-        platform.flynn(&["-a", "cherry", "restart"])?;
+        platform.flynn(&["-a", "cherry", "team", "move", "net-blue"])?;
         for (app, is_open) in [("sky", true), ("rose", false)] {
             let expected = BTreeMap::from([(address("cherry-web").await?, is_open)]);
             ensure!(dial(&platform, app, &expected)? == expected, "{app} after the move");

@@ -9,6 +9,7 @@ use controller_api::{
     Strategy,
 };
 use kit_http::{ApiError, Json};
+use kit_pg::GenericClient;
 
 use crate::apps::autoscaling::changes;
 use crate::apps::process_types;
@@ -30,6 +31,18 @@ pub(crate) async fn post(
     let mut change = Change::begin(&mut client).await?;
     let id = store::apps::find_id(change.tx(), &app).await?;
     let app = store::apps::lock(&change, &id).await?;
+    let deployment = start(&mut change, &app, target).await?;
+    change.commit().await?;
+    Ok(Json(deployment))
+}
+
+/// Queues a restart of a locked app. An empty `target` selects all jobs that a restart can replace.
+pub(crate) async fn start(
+    change: &mut Change<'_>,
+    app: &App,
+    target: String,
+) -> Result<Deployment> {
+    let id = store::apps::id(app)?;
     if app.is_system() {
         return Err(Error::invalid(format!(
             "cannot restart {name}: it is part of the platform. To replace its jobs, deploy a release, for example \
@@ -37,17 +50,13 @@ pub(crate) async fn post(
             name = app.name
         )));
     }
-    crate::apps::hold::refuse_for(change.tx(), &app, "restart").await?;
-    store::deployments::refuse_concurrent(&change, &app).await?;
+    crate::apps::hold::refuse_for(change.tx(), app, "restart").await?;
+    store::deployments::refuse_concurrent(change, app).await?;
     let current = app.release.as_ref().ok_or_else(|| nothing_runs(""))?;
     let release = store::releases::find_any(change.tx(), current.as_str()).await?;
-    let mut running = store::restarts::active_jobs(change.tx(), &id, current).await?;
-    let (wanted, _) = store::desired::of_app(change.tx(), &app).await?;
+    let (wanted, _) = store::desired::of_app(change.tx(), app).await?;
     let is_wanted = |name: &str| wanted.processes.get(name).is_some_and(|count| *count > 0);
-    // Builds have a process type too, but no count.
-    running.retain(|job| {
-        is_wanted(&job.process_type) && matches!(job.state, Some(JobState::Starting | JobState::Up))
-    });
+    let running = replaceable_jobs(change.tx(), app).await?;
     let uuid = store::jobs::parse_id(&target);
     let is_target = |job: &&Job| {
         ["", job.process_type.as_str(), job.name.as_str()].contains(&target.as_str())
@@ -55,7 +64,7 @@ pub(crate) async fn post(
     };
     let jobs: Vec<&Job> = running.iter().filter(is_target).collect();
     // Nothing sleeps during a deployment. Waking gives a process type new jobs, as a restart would.
-    let mut woken = changes::wake(&mut change, &id, None, "the app is being restarted").await?;
+    let mut woken = changes::wake(change, &id, None, "the app is being restarted").await?;
     woken.retain(|name| target.is_empty() || *name == target);
     if jobs.is_empty() && woken.is_empty() {
         let job = optional(store::jobs::resolve(change.tx(), &id, &target).await)?;
@@ -66,7 +75,7 @@ pub(crate) async fn post(
     routes.retain(|route| route.kind != RouteKind::Udp);
     let routed = Vec::from_iter(routes.iter().map(|route| route.service.as_str()));
     let mut warnings: Vec<String> =
-        types.iter().filter_map(|name| outage(&app, &release, name, &running, &routed)).collect();
+        types.iter().filter_map(|name| outage(app, &release, name, &running, &routed)).collect();
     let skipped = release
         .processes
         .keys()
@@ -84,14 +93,26 @@ pub(crate) async fn post(
     };
     let status = DeploymentStatus::Pending;
     let mut deployment =
-        store::deployments::insert(&change, &app, &release, status, Some(&wanted), false).await?;
-    store::restarts::mark(&change, &mut deployment, restart).await?;
+        store::deployments::insert(change, app, &release, status, Some(&wanted), false).await?;
+    store::restarts::mark(change, &mut deployment, restart).await?;
     let detail = EventDetail::default();
-    store::deployments::announce(&mut change, &deployment, status, Op::Create, &detail)?;
+    store::deployments::announce(change, &deployment, status, Op::Create, &detail)?;
     let id = deployment.id.clone().ok_or(Error::NotFound)?;
-    queue::add(&change, &Task::Deployment { id }).await?;
-    change.commit().await?;
-    Ok(Json(deployment))
+    queue::add(change, &Task::Deployment { id }).await?;
+    Ok(deployment)
+}
+
+/// The running jobs of the current release that the scheduler would replace.
+pub(crate) async fn replaceable_jobs(db: &impl GenericClient, app: &App) -> Result<Vec<Job>> {
+    let Some(release) = &app.release else { return Ok(Vec::new()) };
+    let mut jobs = store::restarts::active_jobs(db, &store::apps::id(app)?, release).await?;
+    let (wanted, _) = store::desired::of_app(db, app).await?;
+    // Builds have a process type too, but no count.
+    jobs.retain(|job| {
+        wanted.processes.get(&job.process_type).is_some_and(|count| *count > 0)
+            && matches!(job.state, Some(JobState::Starting | JobState::Up))
+    });
+    Ok(jobs)
 }
 
 /// Why no running job matches. `job` is another job that does.

@@ -1,4 +1,5 @@
-//! Refuses to move an app to another team while it shares a domain, a service, a resource or a variable with its current team.
+//! Refuses to move an app to another team while it shares a domain, a service, a resource or a variable with its current team,
+//! or sends its log or alerts to a receiver that this team has chosen.
 
 use controller_api::{App, Role, RouteKind};
 use kit_http::ApiError;
@@ -42,6 +43,7 @@ pub(super) async fn check(
         ))
         .into());
     }
+    check_receivers(db, app).await?;
     let cluster = ClusterDomain::load(controller.config(), db).await?;
     let remove_route = "remove one of the routes";
     for (kind, shared, remedy) in [
@@ -66,6 +68,30 @@ pub(super) async fn check(
     let own = store::routes::of_app(db, &id).await?;
     let ports = own.iter().filter(|route| route.kind != RouteKind::Http).count();
     routes::check_tcp_limit(db, caller, new_team, i64::try_from(ports).unwrap_or_default()).await
+}
+
+/// Refuses to move an app whose log or alerts would still reach its old team.
+async fn check_receivers(db: &impl GenericClient, app: &App) -> Result<()> {
+    let id = store::apps::id(app)?;
+    let drains = store::drains::of_app(db, Some(&id)).await?;
+    let channels = store::alert_channels::list(db, Some(id.as_str())).await?;
+
+    let name = &app.name;
+    let drains = drains.iter().map(|drain| format!("`flynn -a {name} drain remove {}`", drain.id));
+    let channels = channels
+        .iter()
+        .map(|stored| format!("`flynn -a {name} alert remove {}`", stored.channel.id));
+    let commands = Vec::from_iter(drains.chain(channels));
+    if commands.is_empty() {
+        return Ok(());
+    }
+    let text = format!(
+        "cannot move {name} while it sends its log or alerts to receivers that team {:?} has chosen: run {}, and add \
+         those that you need again after the move",
+        app.team_name(),
+        commands.join(" and ")
+    );
+    Err(ApiError::conflict(text).into())
 }
 
 /// Refuses to move an app whose previews or GitHub App would stay in its old team.

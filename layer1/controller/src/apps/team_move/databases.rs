@@ -2,7 +2,9 @@
 
 use access::Role;
 use controller_api::OperationKind::{Move, Rotate};
-use controller_api::{App, AppMove, ExposedDatabase, Operation, OperationRequest};
+use controller_api::{
+    App, AppMove, DatabaseEngine, EventType, ExposedDatabase, Operation, OperationRequest,
+};
 use kit_http::ApiError;
 
 use crate::apps::author::Author;
@@ -12,7 +14,7 @@ use crate::identity::accounts::scope;
 use crate::identity::audit;
 use crate::identity::auth::Caller;
 use crate::state::Controller;
-use crate::store::change::Change;
+use crate::store::change::{Change, Op};
 use crate::store::{self, audit_draft};
 
 /// Refuses a move whose database could not follow the app, because its target keeps an old copy. This calls that server,
@@ -51,6 +53,22 @@ pub(super) async fn check_old_copies(
             );
             return Err(ApiError::conflict(text).into());
         }
+    }
+    Ok(())
+}
+
+/// Moves the servers of the app's Redis databases to its team, because their data cannot move to another server. The
+/// rotation that follows replaces their jobs.
+pub(super) async fn take_redis_servers(change: &mut Change<'_>, app: &App) -> Result<()> {
+    let id = store::apps::id(app)?;
+    for resource in store::resources::of_app(change.tx(), &id).await? {
+        if resource.env.contains_key(DatabaseEngine::REDIS.marker) {
+            store::former_teams::record_server(change, &resource).await?;
+        }
+    }
+    for server_id in store::teams::take_redis_servers(change, &id, app.team_name()).await? {
+        let server = store::apps::find(change.tx(), server_id.as_str()).await?;
+        change.announce(Some(&server_id), EventType::App, &server_id, Op::Update, &server)?;
     }
     Ok(())
 }

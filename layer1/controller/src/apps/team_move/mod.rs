@@ -2,6 +2,7 @@
 
 mod checks;
 mod databases;
+mod jobs;
 mod warnings;
 
 use access::Role;
@@ -58,16 +59,21 @@ pub(crate) async fn put(
         store::former_teams::record(&change, &id, &old_team).await?;
     }
     let app = store::apps::find(change.tx(), id.as_str()).await?;
+    if request.move_databases && request.rotate_passwords {
+        Box::pin(databases::take_redis_servers(&mut change, &app)).await?;
+    }
     let mut exposed = store::former_teams::exposed(change.tx(), Some(&id)).await?;
     let started = databases::secure(&change, &caller, &author, &app, &request, &mut exposed);
     let operations = Box::pin(started).await?;
     let mut warnings = warnings::of_databases(&app, &exposed);
+    let mut restart = None;
     if is_moved {
         warnings.extend(warnings::of_app(change.tx(), &app, &old_team).await?);
         change.announce(Some(&id), EventType::App, &id, Op::Update, &app)?;
+        restart = Box::pin(jobs::replace(&mut change, &app, &operations)).await?;
     }
     change.commit().await?;
-    Ok(Json(MovedApp { app, old_team, warnings, exposed, operations }))
+    Ok(Json(MovedApp { app, old_team, warnings, exposed, operations, restart }))
 }
 
 /// `GET /exposed-databases`

@@ -13,12 +13,8 @@ pub(super) fn of_databases(app: &App, exposed: &[ExposedDatabase]) -> Vec<String
     for database in exposed {
         let label = database.label();
         if let Some(team) = &database.server_team {
-            let remedy = match database.can_move() {
-                true => format!("to move it, run `{command}`"),
-                false => "it cannot be moved, so restore a dump into a new database".to_owned(),
-            };
             warnings.push(format!(
-                "the {label} stays on a server of team {team:?}, which can read its log: {remedy}"
+                "the {label} stays on a server of team {team:?}, which can read its log: to move it, run `{command}`"
             ));
         }
         for team in &database.password_teams {
@@ -39,12 +35,6 @@ pub(super) async fn of_app(
     let id = store::apps::id(app)?;
     let name = &app.name;
     let mut warnings = Vec::new();
-    if store::teams::has_running_jobs(db, &id).await? {
-        warnings.push(format!(
-            "running jobs stay in the network of team {old_team:?} until they are replaced: run \
-             `flynn -a {name} restart`"
-        ));
-    }
     let has_tokens =
         store::tokens::reaching(db, app).await?.iter().any(|token| token.app.is_some());
     if has_tokens || !store::grants::of_scope(db, &Scope::App(id.clone())).await?.is_empty() {
@@ -53,8 +43,6 @@ pub(super) async fn of_app(
         ));
     }
     let settings = [
-        ("drain", !store::drains::of_app(db, Some(&id)).await?.is_empty()),
-        ("alert", !store::alert_channels::list(db, Some(id.as_str())).await?.is_empty()),
         ("cron", !store::schedules::of_app(db, &id).await?.is_empty()),
         ("forge", store::forges::of_app(db, &id).await?.is_some()),
         ("deploy-hook", store::deploy_hooks::of_app(db, &id).await?.is_some()),

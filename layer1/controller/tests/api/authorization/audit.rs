@@ -158,6 +158,9 @@ async fn a_team_sees_every_change_and_copy_of_its_objects_and_no_others() {
         }
     }
     for case in between_teams(&world) {
+        // These would prevent the app's move. Each request ends with a restore of the snapshot.
+        world.server.sql("DELETE FROM drains").await;
+        world.server.sql("DELETE FROM alert_channels").await;
         let trace = run.send(&case).await;
         let seen = trace.map(|it| [it.is_seen_by_own_team, it.is_seen_by_other_team]);
         if seen != Some([true; 2]) {

@@ -516,7 +516,8 @@ fn teams() -> Vec<Case> {
         case("GET /apps/$app/access", Admin),
         case("PUT /apps/$app/access/$user", Admin).body(role).unlimited(),
         case("DELETE /apps/$app/access/$user", Admin),
-        case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "spare"}"#),
+        // The app has a drain.
+        case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "spare"}"#).status(409),
         case("PUT /apps/$app/team", TeamAdmin).body(r#"{"team": "$team"}"#),
         case("GET /cluster-admins", ClusterAdmin),
         case("PUT /cluster-admins/$user", ClusterAdmin).body(r#"{"role": "cluster-admin"}"#),

@@ -52,7 +52,9 @@ async fn apps_are_outdated_until_they_deploy_a_shared_value() {
     assert_eq!(response["warnings"], json!(["KEY no longer refers to the shared variable TOKEN"]));
     change_as_old_client(&cluster, |release| release["env"]["MAIL"] = json!("own")).await.ok();
     assert_eq!(set(&cluster, unset).await, json!([]));
+    cluster.settle("shop").await;
     cluster.put("/apps/shop/team", r#"{"team": "red"}"#).await.ok();
+    cluster.settle("shop").await;
     assert_eq!(scheduled(&cluster).await["env"]["KEY"], "SECRET-own");
 
     cluster.team("blue").await;

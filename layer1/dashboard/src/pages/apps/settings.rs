@@ -422,6 +422,9 @@ async fn rename(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Resul
 async fn move_to_team(Api(api): Api, Path(app): Path<String>, fields: Fields) -> Result<Done> {
     let moved = api.move_app(&app, fields.required("team")?).await.map_err(Error::at("team"))?;
     let mut text = format!("The app now belongs to the team {}.", moved.app.team_name());
+    if moved.restart.is_some() {
+        text += " Its jobs are being restarted in that team's network.";
+    }
     if !moved.operations.is_empty() {
         text +=
             " Its databases are being moved off the former team's servers, and get new passwords.";

@@ -35,10 +35,9 @@ fn jobs_in_the_wrong_group() {
 #[test]
 fn databases_that_a_former_team_can_reach() {
     let moved = "warning database-wrong-team flynn -a shop team move retail";
-    let replaced = "warning database-wrong-team flynn -a shop resource add redis --as NAME";
     let rotated = "warning password-former-team flynn -a shop team move retail";
     for (provider, is_on_former_server, expected) in
-        [("postgres", true, moved), ("redis", true, replaced), ("redis", false, rotated)]
+        [("postgres", true, moved), ("redis", true, moved), ("redis", false, rotated)]
     {
         let change = |report: &mut ClusterReport| {
             report.platform.exposed_databases.push(controller_api::ExposedDatabase {
