@@ -112,6 +112,16 @@ pub(crate) async fn delete_for_scope(
     execute(change.tx(), query, params! { email, team, app }).await
 }
 
+/// Deletes the invitations of an address to a scope, and for a team those to its apps. Returns whether any was pending.
+pub(crate) async fn withdraw(change: &Change<'_>, email: &str, scope: &Scope) -> Result<bool> {
+    let query = "WITH removed AS (DELETE FROM invitations WHERE email = $1 AND role IS NOT NULL \
+           AND (team IS NOT DISTINCT FROM $2 AND app_id IS NOT DISTINCT FROM $3::text::uuid \
+             OR app_id IN (SELECT id FROM apps WHERE apps.team = $2)) RETURNING expires_at) \
+         SELECT EXISTS (SELECT 1 FROM removed WHERE expires_at > now())";
+    let (team, app) = columns(scope);
+    scalar(change.tx(), query, params! { email, team, app }).await
+}
+
 /// Those of other tokens are deleted with the token, by their foreign key.
 pub(crate) async fn delete_of_session(change: &Change<'_>, session: &str) -> Result<()> {
     let query = "DELETE FROM invitations WHERE session_id = $1::text::uuid";

@@ -8,7 +8,7 @@ use controller_api::{
 use kit_http::{ApiError, Json};
 use kit_pg::GenericClient;
 
-use super::{begin, own_user, require_unlimited, scope, users};
+use super::{begin, input, not_found, own_user, require_unlimited, scope, users};
 use crate::error::Result;
 use crate::identity::auth::Caller;
 use crate::identity::{audit, cluster_key};
@@ -156,7 +156,17 @@ async fn delete(
     let mut client = controller.client().await?;
     let change = begin(&mut client, Some(caller)).await?;
     let scope = scope::resolve(change.tx(), caller, target, Role::Admin).await?;
-    let account = users::find(change.tx(), caller, user).await?;
+    // An invited person may have no account yet, or none that the caller sees.
+    let was_invited = match input::email(user).ok() {
+        Some(email) => store::invitations::withdraw(&change, &email, &scope).await?,
+        None => false,
+    };
+    let visible = scope::visible_grants(change.tx(), caller).await?;
+    let account = match store::users::find(change.tx(), &visible, user).await? {
+        Some(account) => account,
+        None if was_invited => return commit_withdrawal(change, user).await,
+        None => return Err(not_found("user", user)),
+    };
     audit::note("user", &account.email);
     let role = store::grants::role(change.tx(), &account.id, &scope).await?;
     let apps = match &scope {
@@ -164,6 +174,9 @@ async fn delete(
         Scope::Cluster | Scope::App(_) => Vec::new(),
     };
     if role.is_none() && apps.is_empty() {
+        if was_invited {
+            return commit_withdrawal(change, user).await;
+        }
         let what = match &scope {
             Scope::Cluster => "is not a cluster admin",
             Scope::Team(_) => "is not a member of this team",
@@ -183,6 +196,13 @@ async fn delete(
     let credentials = credentials_without_access(change.tx(), &account.id, &scope).await?;
     change.commit().await?;
     Ok(Json(RemovedRole { warnings, apps, credentials }))
+}
+
+/// Finishes the removal of a person who had only invitations.
+async fn commit_withdrawal(change: Change<'_>, email: &str) -> Result<Json<RemovedRole>> {
+    audit::note("user", email.to_ascii_lowercase());
+    change.commit().await?;
+    Ok(Json(RemovedRole { warnings: Vec::new(), apps: Vec::new(), credentials: Vec::new() }))
 }
 
 /// The user's credentials for automation that covered the team or app, unless another role still gives them access.

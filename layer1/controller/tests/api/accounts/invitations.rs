@@ -158,3 +158,28 @@ async fn an_address_gives_no_rights_to_whoever_registered_it() {
     assert_eq!(owner.get("/whoami").await.status, 401);
     server.stop().await;
 }
+
+#[tokio::test]
+async fn removal_from_a_team_withdraws_the_invitations_of_a_person_without_a_role() {
+    let server = Server::start().await;
+    server.team_app("shop", "cart").await;
+    let lead = server.user("lead", "admin", On::Team("shop")).await;
+    server.user("known", "viewer", On::Team("blog")).await;
+    let elsewhere = server.post("/invitations", &to_team("new", "blog", "viewer")).await;
+
+    // Only the cluster admin sees the account `known`.
+    for (remover, name) in [(lead.api(), "new"), (lead.api(), "known"), (server.api(), "known")] {
+        let email = format!("{name}@example.com");
+        let to_app = json!({"email": email, "app": "cart", "role": "admin"}).to_string();
+        for body in [to_team(name, "shop", "admin"), to_app] {
+            lead.post("/invitations", &body).await.ok();
+        }
+
+        remover.remove_role(Some("shop"), &email).await.unwrap();
+
+        assert_eq!(lead.get("/invitations").await.line(), "200 []");
+        remover.remove_role(Some("shop"), &email).await.unwrap_err();
+    }
+    assert_eq!(accept(&server, &elsewhere, PASSWORD).await.status, 200);
+    server.stop().await;
+}
