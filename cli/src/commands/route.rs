@@ -35,7 +35,7 @@ pub(crate) type Args = Listing<Action>;
     flynn route update <route> [-s <service>] [-c <tls-cert> -k <tls-key>] [--sticky] [--no-sticky] [--leader] \
 [--no-leader] [--disable-keep-alives] [--enable-keep-alives] [--log-requests] [--no-log-requests] \
 [--remove-certificate] [<setting>...]\n\
-    flynn route move [-s <service>] <domain> <app>\n\
+    flynn route move [-s <service>] [--other-routes <follow|keep>] <domain> <app>\n\
     flynn route check [--json] [<route>]\n\
     flynn route remove <route>\n\
 <route> is <domain>[/<path>], its URL or an ID\n\

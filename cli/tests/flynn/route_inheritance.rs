@@ -239,3 +239,27 @@ async fn another_app_opens_a_restricted_service_only_on_purpose() {
         assert_eq!(demo.api().unsafe_apps().await.unwrap(), []);
     }
 }
+
+#[tokio::test]
+async fn a_restricted_domain_moves_to_an_open_app_only_with_a_choice() {
+    let demo = start().await;
+    for (app, choice, default_domain) in
+        [("closed", "follow", "closed.CLUSTER ann"), ("open", "keep", "open.CLUSTER public")]
+    {
+        let web = json!({"args": ["web"], "service": format!("{app}-web")});
+        demo.app_with(app, json!({"processes": {"web": web}}), json!({"web": 1})).await;
+        let restriction = if app == "closed" { " --add-user ann" } else { "" };
+        // The second domain inherits the password from the default domain of `demo`.
+        demo.succeeds(&format!("-a demo route add {app}.test{restriction}")).await;
+        let words = format!("-a demo route move {app}.test {app}");
+
+        demo.fails(&words, &format!("also concerns {app}.{DOMAIN}. Add")).await;
+        assert_eq!(routes(&demo, app).await, [format!("{app}.CLUSTER")]);
+
+        demo.succeeds(&format!("{words} --other-routes {choice}")).await;
+        assert_eq!(
+            routes(&demo, app).await,
+            [default_domain.to_owned(), format!("{app}.test ann")]
+        );
+    }
+}

@@ -1,6 +1,6 @@
 //! `flynn route move`, and the hint at it for a domain that is taken.
 
-use controller_api::{Route, RouteKind, RouteMove};
+use controller_api::{OtherRoutes, Route, RouteKind, RouteMove};
 
 use super::{access, change, lookup};
 use crate::connection::Controller;
@@ -19,6 +19,9 @@ pub(crate) struct Args {
     /// That app's service to route to; defaults to that of the same process type
     #[arg(short, long)]
     service: Option<String>,
+    /// Whether that app's open routes get the domain's users and networks: follow or keep
+    #[arg(long, value_name = "choice")]
+    other_routes: Option<OtherRoutes>,
 }
 
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -28,7 +31,8 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return Err(Error::msg(format!("cannot move a {kind} route: only domains can be moved")));
     }
 
-    let request = RouteMove { app: args.target, service: args.service };
+    let request =
+        RouteMove { app: args.target, service: args.service, other_routes: args.other_routes };
     let before = controller.route(&app, kind, &id).await?;
     let earlier =
         access::Snapshot::take(&controller, &request.app, before.restricts_access()).await?;

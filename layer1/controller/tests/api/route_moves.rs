@@ -52,7 +52,8 @@ async fn a_domain_moves_with_its_certificate_settings_and_paths() {
     let docs = add(&cluster, "docs-web", json!({ "path": "/docs" })).await;
 
     let admin = cluster.user("ada", "admin", On::Team("default")).await;
-    let moved = move_to(&admin, &root, "new").await;
+    let request = r#"{"app": "new", "other_routes": "follow"}"#;
+    let moved = admin.post(&format!("{}/move", path("old", &root)), request).await;
     assert!(moved.status == 200 && !moved.body.contains("PRIVATE KEY"), "{moved:?}");
 
     for (before, app, service) in

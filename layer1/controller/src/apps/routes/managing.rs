@@ -2,6 +2,7 @@
 
 use controller_api::{App, EventType, Role, Route};
 
+use super::inheritance::Cause;
 use crate::error::{Error, Result};
 use crate::identity::auth::Caller;
 use crate::state::Controller;
@@ -51,7 +52,7 @@ pub(crate) async fn take(
     let source = stored.parent_ref.rsplit('/').next().unwrap_or_default();
     let source = caller.app(change.tx(), source, Role::Admin).await?;
     let moved = vec![Route { service: route.service, ..stored }];
-    super::moving::transfer(controller, change, caller, &source, app, moved).await
+    super::moving::transfer(controller, change, caller, &source, app, moved, Cause::Moved).await
 }
 
 pub(crate) async fn remove(

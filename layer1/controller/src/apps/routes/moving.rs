@@ -55,7 +55,8 @@ pub(crate) async fn post(
         check_can_serve(&change, &target, &release, route).await?;
     }
 
-    Box::pin(transfer(&controller, &mut change, &caller, &source, &target, routes)).await?;
+    let cause = Cause::MovedByUser(request.other_routes);
+    Box::pin(transfer(&controller, &mut change, &caller, &source, &target, routes, cause)).await?;
     let moved = store::routes::find(change.tx(), &id).await?;
     super::note_in_audit(&moved);
     audit::note("to", &target.name);
@@ -65,6 +66,7 @@ pub(crate) async fn post(
 }
 
 /// Gives stored routes of one domain, which name their new services, to `target`. The lock on routes must be held.
+/// `cause` applies to the routes that bring restrictions with them.
 pub(super) async fn transfer(
     controller: &Controller,
     change: &mut Change<'_>,
@@ -72,6 +74,7 @@ pub(super) async fn transfer(
     source: &App,
     target: &App,
     mut routes: Vec<Route>,
+    cause: Cause<'_>,
 ) -> Result<()> {
     let source_id = store::apps::id(source)?;
     let target_id = store::apps::id(target)?;
@@ -81,6 +84,7 @@ pub(super) async fn transfer(
     }
 
     routes.sort_by_key(|route| route.path.len());
+    let were_restricted = Vec::from_iter(routes.iter().map(Route::restricts_access));
     for route in &mut routes {
         route.restricted = !caller.is_cluster_admin();
         let usage = limits::check(change, Some(caller), &target_id, route, Some(route)).await?;
@@ -99,8 +103,11 @@ pub(super) async fn transfer(
             store::certificate_orders::renew(change, &route.domain).await?;
         }
     }
-    for route in routes.iter().filter(|route| route.restricts_access()) {
-        Box::pin(inheritance::spread(controller, change, caller, route, Cause::Moved)).await?;
+    for (route, was_restricted) in routes.iter().zip(were_restricted) {
+        if route.restricts_access() {
+            let cause = if was_restricted { cause } else { Cause::Moved };
+            Box::pin(inheritance::spread(controller, change, caller, route, cause)).await?;
+        }
     }
     Ok(())
 }

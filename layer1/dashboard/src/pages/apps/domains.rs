@@ -429,7 +429,8 @@ async fn remove_certificate(
 async fn move_to_app(Api(api): Api, Path((app, id)): RoutePath, fields: Fields) -> Result<Done> {
     let id = id.parse().map_err(|_| Error::NotFound)?;
     let service = fields.optional("service").map(str::to_owned);
-    let request = RouteMove { app: fields.required("app")?.to_owned(), service };
+    let other_routes = fields.parse_optional("other_routes", "follow or keep")?;
+    let request = RouteMove { app: fields.required("app")?.to_owned(), service, other_routes };
     let route = api.move_route(&app, &id, &request).await.map_err(Error::at("app"))?;
     applied(&api, &request.app, format!("{} was moved to {}", route.domain, request.app)).await
 }

@@ -168,7 +168,9 @@ pub(super) enum Cause<'a> {
     Added(Option<OtherRoutes>),
     /// With the route as it was.
     Updated(&'a Route, Option<OtherRoutes>),
-    /// It came from another app. Only the routes that follow without a choice do.
+    /// A user has moved it from another app. The default domain may be in use there, so it needs the choice too.
+    MovedByUser(Option<OtherRoutes>),
+    /// It came from another app, and there is nothing to choose. Only the routes that follow without a choice do.
     Moved,
 }
 
@@ -181,7 +183,7 @@ pub(super) async fn spread(
     cause: Cause<'_>,
 ) -> Result<()> {
     let (before, choice) = match cause {
-        Cause::Added(choice) => (None, choice),
+        Cause::Added(choice) | Cause::MovedByUser(choice) => (None, choice),
         Cause::Updated(before, choice) => (Some(before), choice),
         Cause::Moved => (None, None),
     };
@@ -197,7 +199,10 @@ pub(super) async fn spread(
 
     let previews = store::apps::with_meta(change.tx(), META_PREVIEW_OF, id.as_str()).await?;
     let previews = Vec::from_iter(previews.into_iter().filter_map(|preview| preview.id));
-    let original = load(controller, change, &app, &previews).await?;
+    let mut original = load(controller, change, &app, &previews).await?;
+    if matches!(cause, Cause::MovedByUser(_)) {
+        original.default_domains.clear();
+    }
     let mut routes = original.clone();
     let undecided = routes.spread(before, route, choice);
     if !undecided.is_empty() && !matches!(cause, Cause::Moved) {
