@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use controller_api::{ComposePlan, ConsentRequired, Risk, UnsafeApp};
+use compose_plan::{Route, Service};
+use controller_api::{ComposePlan, ComposeSource, ConsentRequired, Risk, UnsafeApp};
 use kit_ids::GroupId;
 use kit_pg::GenericClient;
 
@@ -113,7 +114,8 @@ pub(crate) async fn store_given(
 pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp>> {
     let mut found = Vec::new();
     for (group, name) in store::compose::projects(db).await? {
-        let Some(target) = target_with_internal_services(db, &group, &name).await? else {
+        let Some(source) = sources::find(db, &group, LATEST).await? else { continue };
+        let Some(target) = target_with_internal_services(db, &group, &name, source).await? else {
             continue;
         };
         let members = project::members(db, &group).await?;
@@ -142,13 +144,58 @@ pub(crate) async fn unsafe_apps(db: &impl GenericClient) -> Result<Vec<UnsafeApp
     Ok(found)
 }
 
+/// Brings a revision of 0.6.0 or earlier, which does not record networks, in line with its files: its internal services
+/// lose the routes that the files do not request. If it has no files, the project's latest ones decide.
+pub(super) async fn restrict_revision(
+    db: &impl GenericClient,
+    group: &GroupId,
+    project: &str,
+    number: u32,
+    revision: &mut Target,
+) -> Result<()> {
+    if !revision.internal.is_empty() {
+        return Ok(());
+    }
+    let mut source = sources::find(db, group, number).await?;
+    if source.is_none() {
+        source = sources::find(db, group, LATEST).await?;
+    }
+    let Some(source) = source else { return Ok(()) };
+    let Some(planned) = target_with_internal_services(db, group, project, source).await? else {
+        return Ok(());
+    };
+
+    for name in &planned.internal {
+        let Some(service) = revision.desired.services.get_mut(name) else { continue };
+        let wanted = planned.desired.services.get(name);
+        service.routes.retain(|route| wanted.is_some_and(|wanted| requests(wanted, route)));
+        revision.internal.insert(name.clone());
+    }
+    Ok(())
+}
+
+/// Whether a service of a stored target has a deployed route. Its default domain and public ports are not the real ones.
+fn requests(service: &Service, deployed: &Route) -> bool {
+    let default_domain = format!("{}.{}", service.app, source::PLACEHOLDER_DOMAIN);
+    service.routes.iter().any(|wanted| match (wanted, deployed) {
+        (Route::Http { domain, port, .. }, Route::Http { port: other, .. })
+            if *domain == default_domain =>
+        {
+            port == other
+        }
+        (Route::Tcp { port, .. }, Route::Tcp { port: other, .. })
+        | (Route::Udp { port, .. }, Route::Udp { port: other, .. }) => port == other,
+        _ => wanted == deployed,
+    })
+}
+
 async fn target_with_internal_services(
     db: &impl GenericClient,
     group: &GroupId,
     name: &str,
+    source: ComposeSource,
 ) -> Result<Option<Target>> {
     const KEY: &[u8] = b"internal";
-    let Some(source) = sources::find(db, group, LATEST).await? else { return Ok(None) };
     // Few projects have the word, and planning is slow.
     if !source.files.values().any(|file| file.data.windows(KEY.len()).any(|word| word == KEY)) {
         return Ok(None);

@@ -143,6 +143,9 @@ impl<'a> Planner<'a> {
             store::compose::revision(db, group, number).await?.ok_or_else(|| {
                 Error::field("revision", format!("{number} does not exist, or is no longer kept"))
             })?;
+        let target = &mut self.order.target;
+        Box::pin(consents::restrict_revision(db, group, &self.plan.project, number, target))
+            .await?;
         self.order.origin = format!("revision {number}");
         self.settings.rollback_to = Some(number);
         Ok(())

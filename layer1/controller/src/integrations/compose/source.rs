@@ -18,6 +18,8 @@ use crate::state::Controller;
 use crate::store;
 use crate::store::compose::{Settings, Target};
 
+/// The cluster's domain in a [`stored_target`].
+pub(super) const PLACEHOLDER_DOMAIN: &str = "example.com";
 /// The files of one request.
 const MAX_FILES: usize = 2000;
 /// A project's definition as JSON, in which a file counts for each service that mounts it.
@@ -60,7 +62,7 @@ pub(super) async fn stored_target(
     source: ComposeSource,
     mut settings: Settings,
 ) -> Result<Option<Target>> {
-    let facts = Facts { domain: "example.com".to_owned(), ..Facts::default() };
+    let facts = Facts { domain: PLACEHOLDER_DOMAIN.to_owned(), ..Facts::default() };
     let mut plan = ComposePlan { project, ..ComposePlan::default() };
     let work = tokio::task::spawn_blocking(move || {
         let request = (source, compose_plan::Options::default());

@@ -1,6 +1,6 @@
 //! What a project does not expose unless it is told to.
 
-use controller_api::{ComposeFile, ComposeRequest, ComposeSource, Risk};
+use controller_api::{ComposeAction, ComposeFile, ComposeRequest, ComposeSource, Risk};
 
 use super::world::{World, refusals, source, steps, up};
 
@@ -33,6 +33,30 @@ async fn an_internal_service_is_private_and_needs_consent_once() {
     assert_eq!(api.consents("shop-admin").await.unwrap()[0].risk, Risk::InternetAccess);
     assert_eq!(refusals(&world.plan(&up(INTERNAL)).await), "");
     assert_eq!(api.unsafe_apps().await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn a_rollback_to_a_revision_of_0_6_keeps_an_internal_service_private() {
+    let world = World::start().await;
+    let api = world.api();
+    let yaml = INTERNAL.replace(
+        "services:",
+        "services:\n  web: {image: 'shop:1', ports: ['80:80'], networks: [back], x-flynn: {domains: [shop.test]}}",
+    );
+    // Version 0.6.0 deployed these files as if the network were not internal.
+    world.apply(&up(&yaml.replace("true", "false"))).await;
+    let stored = serde_json::to_string(&source(&yaml)).unwrap().replace('\'', "''");
+    world.sql(&format!("UPDATE compose_sources SET source = '{stored}'")).await;
+    let mut request = up(&yaml.replace("shop:1", "shop:2"));
+    api.plan_compose_for_review("shop", &mut request).await.unwrap();
+    assert_eq!(world.apply(&request).await.revision, Some(2));
+
+    let rollback = world.apply(&ComposeRequest::new(ComposeAction::Rollback)).await;
+
+    assert_eq!(rollback.revision, Some(3));
+    assert_eq!(api.app_routes("shop-admin").await.unwrap(), []);
+    let requested = api.app_routes("shop-web").await.unwrap();
+    assert_eq!(Vec::from_iter(requested.iter().map(|route| &route.domain)), ["shop.test"]);
 }
 
 #[tokio::test]
