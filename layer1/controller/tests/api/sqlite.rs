@@ -136,6 +136,32 @@ async fn a_database_gets_a_volume_or_its_build_is_refused() {
 }
 
 #[tokio::test]
+async fn a_rollback_to_a_slug_without_the_volume_needs_consent() {
+    let server = Server::start().await;
+    let api = server.api();
+    server.post("/apps", r#"{"name": "shop"}"#).await.ok();
+    let mut ids = Vec::new();
+    let known = || Some(finding(Some("/app/db.sqlite3")));
+    let without_sqlite = json!({"risk": "repository-key", "evidence": "settings.py"});
+    for finding in [None, Some(without_sqlite), known(), known()] {
+        let release = build(&server, "shop", finding).await.unwrap();
+        make_current(&server, &release).await;
+        ids.push(release.id.unwrap());
+    }
+
+    for harmless in &ids[1..3] {
+        api.preview_rollback("shop", harmless.as_str()).await.unwrap();
+    }
+    let error = api.deploy("shop", &ids[0]).await.unwrap_err();
+    let refusal = error.api().unwrap();
+    assert_eq!(ConsentRequired::from_error(refusal).unwrap().risk, Risk::TemporarySqlite);
+    assert!(refusal.message.contains("web:/var/lib/sqlite keeps"), "{error}");
+
+    api.add_consent("shop", Risk::TemporarySqlite, "").await.unwrap();
+    api.deploy("shop", &ids[0]).await.unwrap();
+}
+
+#[tokio::test]
 async fn an_app_whose_build_has_only_warned_is_unsafe() {
     let server = Server::start().await;
     let api = server.api();

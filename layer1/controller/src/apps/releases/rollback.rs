@@ -50,6 +50,7 @@ impl Plan {
         if is_rollback {
             volumes::check_rollback(db, &id, &target).await?;
             super::copied_files::check_rollback(&current, &target)?;
+            Box::pin(super::sqlite::check_rollback(db, app, &current, &target)).await?;
             Places { release, values, .. } = keep_databases(db, &id, &target, &current).await?;
             super::resolve_references(&mut release)?;
         }

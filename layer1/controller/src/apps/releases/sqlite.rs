@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use controller_api::{App, BuildFinding, Release, Risk, UnsafeApp, VolumeReq};
+use controller_api::{
+    App, Artifact, BuildFinding, META_FINDINGS, Release, Risk, UnsafeApp, VolumeReq,
+};
 use kit_pg::GenericClient;
 
 use crate::apps::consent;
@@ -118,10 +120,7 @@ pub(super) async fn check_removal(
     if has_same_volumes || has_server(release) || app.is_preview() {
         return Ok(());
     }
-    let Some(id) = &current.id else { return Ok(()) };
-    let Some(artifact) = store::artifacts::of_release(db, id.as_str()).await?.pop() else {
-        return Ok(());
-    };
+    let Some(artifact) = last_artifact(db, current).await? else { return Ok(()) };
 
     let findings = BuildFinding::from_build(current, &artifact);
     let lost = findings.iter().filter(|finding| finding.risk == risk).find_map(|finding| {
@@ -136,6 +135,50 @@ pub(super) async fn check_removal(
          would delete the data. Keep the volume, or move the app to PostgreSQL first"
     );
     Err(consent::refusal(app, risk, "", &text))
+}
+
+/// Refuses a rollback to a release that would open a temporary database in place of the kept one. Mounting the volume
+/// would not help, because the links to it are part of a slug.
+pub(super) async fn check_rollback(
+    db: &impl GenericClient,
+    app: &App,
+    current: &Release,
+    target: &Release,
+) -> Result<()> {
+    let risk = Risk::TemporarySqlite;
+    let returns_to_server = has_server(target) && !has_server(current);
+    if returns_to_server || app.is_preview() {
+        return Ok(());
+    }
+    let Some(running) = last_artifact(db, current).await? else { return Ok(()) };
+    let findings = BuildFinding::from_build(current, &running);
+    let lost = findings.iter().filter(|finding| finding.risk == risk).find_map(|finding| {
+        lost_volume(finding, current, target).map(|name| (name, &finding.evidence))
+    });
+    let Some((name, evidence)) = lost else { return Ok(()) };
+
+    let Some(earlier) = last_artifact(db, target).await? else { return Ok(()) };
+    // Builds of 0.6.0 and earlier have recorded no findings.
+    let is_unchecked = target.is_slug() && !earlier.meta.contains_key(META_FINDINGS);
+    let uses_sqlite =
+        BuildFinding::from_build(target, &earlier).iter().any(|finding| finding.risk == risk);
+    if !(is_unchecked || uses_sqlite)
+        || store::consents::has(db, &store::apps::id(app)?, risk, "").await?
+    {
+        return Ok(());
+    }
+    let text = format!(
+        "the volume {name} keeps the app's SQLite database ({evidence}), but {} does not use it, so the app would start \
+         without its data, and every restart would delete what it writes. Push that release's code again instead",
+        target.label()
+    );
+    Err(consent::refusal(app, risk, "", &text))
+}
+
+/// The slug or the image that a release's build has created.
+async fn last_artifact(db: &impl GenericClient, release: &Release) -> Result<Option<Artifact>> {
+    let Some(id) = &release.id else { return Ok(None) };
+    Ok(store::artifacts::of_release(db, id.as_str()).await?.pop())
 }
 
 /// A volume that keeps the database in `current`, if its process type has none that does in `release`.
