@@ -198,3 +198,21 @@ async fn the_rollback_of_an_app_deletes_no_files_from_a_writable_directory() {
     assert!(message.contains("/srv/uploads/a") && message.contains("--allow-detach"), "{message}");
     deploy(second).await.ok();
 }
+
+#[tokio::test]
+async fn replicas_are_refused_a_volume_that_each_would_own() {
+    let world = World::start().await;
+    let image = serde_json::json!({"meta": {"image.volumes": r#"["/data"]"#}});
+    world.builder.set_image("store:1", image);
+    let with = |keys: &str| up(&format!("services: {{db: {{image: 'store:1', {keys}}}}}"));
+    world.apply(&with("deploy: {replicas: 1}")).await;
+
+    for (keys, refusal) in [
+        ("deploy: {replicas: 2}", "mount a named volume at /data to share it"),
+        ("deploy: {replicas: 2}, volumes: [/cache]", "replicas cannot each have their own volume"),
+    ] {
+        let text = refusals(&world.plan(&with(keys)).await);
+        assert!(text.contains(refusal), "{keys}: {text}");
+    }
+    assert_eq!(world.counts().await["db"], 1);
+}

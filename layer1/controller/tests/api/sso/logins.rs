@@ -2,7 +2,7 @@
 
 use aws_lc_rs::hmac;
 use controller_api::{
-    GrantUpdate, Login, NewInvitation, PasswordProof, Role, SsoCallback, SsoLink,
+    AuditFilter, GrantUpdate, Login, NewInvitation, PasswordProof, Role, SsoCallback, SsoLink,
 };
 use data_encoding::BASE64URL_NOPAD;
 use fixture::oidc::Forgery;
@@ -103,6 +103,9 @@ async fn groups_give_roles_and_take_only_those_away() {
     world.server.team_app("shop", "cart").await;
     world.server.grant("dev@example.com", "admin", On::App("cart")).await;
     assert_eq!(roles(&world.log_in("dev", &["ops"]).await).await, [":cluster-admin"]);
+    let entries = world.server.api().audit_entries(&AuditFilter::default()).await.unwrap();
+    let noted = Vec::from_iter(entries.iter().filter_map(|entry| entry.detail.get("apps")));
+    assert_eq!(noted, [&json!(["cart"])]);
 
     let dev = world.log_in("dev", &["devs", "ops"]).await;
     assert_eq!(roles(&dev).await, ["shop:deployer", ":cluster-admin"]);
