@@ -107,5 +107,6 @@ pub(crate) async fn import_all(data_dir: &Path, from: &Path, url: &str) -> anyho
     } else {
         built_images::Origin::Other
     };
-    built_images::import_all(from, &record, &store, &images, url, origin).await
+    built_images::import_all(from, &record, &store, &images, url, origin).await?;
+    Ok(host::retired_images::keep_imported(data_dir, from)?)
 }

@@ -61,6 +61,8 @@ pub enum StartError {
     /// The layer store cannot be opened.
     #[error(transparent)]
     Layers(#[from] host_image::StoreError),
+    #[error("cannot start the data of an earlier version")]
+    Retire(#[from] crate::retired_images::RetireError),
     /// The list of volumes cannot be read.
     #[error("cannot read the volumes")]
     Volumes(#[source] Box<dyn std::error::Error + Send + Sync>),
@@ -140,6 +142,7 @@ pub async fn start(config: Config, deps: Deps) -> Result<Daemon, StartError> {
     crate::members::apply(&host).await;
     crate::encryption::apply(&host).await;
     restore_network(&host).await;
+    crate::retired_images::record(&host).await?;
     runner::adopt_all(&host).await?;
     let router = crate::http::router(host.clone());
     for listener in listeners {

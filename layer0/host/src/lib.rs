@@ -33,6 +33,7 @@ mod registration_proxy;
 mod remote_owners;
 mod removed;
 mod resolver;
+pub mod retired_images;
 mod runner;
 mod scratch;
 mod settings;

@@ -3,9 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context as _;
 use harness::hosts::Hosts;
-use host_image::{Form, Image, Images, LayerStore};
 
 use crate::node::{Node, in_network, propagate_failure};
 use crate::platform::Platform;
@@ -24,36 +22,20 @@ where
     let run = || {
         in_network(HOST, async {
             let mut node = Node::on(Arc::new(host))?;
+            node.import_platform()?;
+            let images = node.data_dir().join("images.json");
+            let current_images = std::fs::read(&images)?;
             let mut tar = node.host.command("tar");
             node.success(
                 tar.args(["--numeric-owner", "-xpf"]).arg(archive).arg("-C").arg(&node.host.dir),
             )?;
-            substitute_layers(&node)?;
             node.start_daemon().await?;
+            // Completes the import, for which the jobs wait. With a package, the daemon imports the images itself.
+            std::fs::write(&images, current_images)?;
             let bootstrap_output = std::fs::read_to_string(node.data_dir().join("bootstrap.out"))?;
             let home = node.host.dir.join("home");
             test(Platform { node, bootstrap_output, home }).await
         })
     };
     propagate_failure(std::thread::scope(|scope| scope.spawn(run).join()));
-}
-
-/// The archive has no system images: each of their layers gets the file of the present image.
-fn substitute_layers(node: &Node) -> anyhow::Result<()> {
-    let images = Images::open(node.data_dir().join("images.json"));
-    let released = images.all()?;
-    node.import_platform()?;
-    let store = LayerStore::open(node.data_dir().join("layers"), Form::Squashfs)?;
-    for image in released {
-        let present =
-            images.get(&image.name)?.with_context(|| format!("no image {}", image.name))?;
-        for (old, new) in image.layers()?.iter().zip(present.layers()?) {
-            if !store.has(&old.key()?) {
-                std::fs::hard_link(store.file(&new.key()?), store.file(&old.key()?))?;
-            }
-        }
-        // Layers without a name are removed when the machine's disk is nearly full.
-        images.put(Image { name: format!("{}-previous", image.name), ..image })?;
-    }
-    Ok(())
 }

@@ -38,6 +38,8 @@ pub(super) enum PrepareError {
     #[error(transparent)]
     Layer(#[from] LayerError),
     #[error(transparent)]
+    Retired(#[from] crate::retired_images::RetireError),
+    #[error(transparent)]
     Fetch(#[from] host_image::FetchError),
     #[error(transparent)]
     Mount(#[from] host_image::MountError),
@@ -74,6 +76,7 @@ pub(super) async fn prepare(
     let mut job = record.active.job;
     let place = description::id_space_of(&job)?;
     let permit = wait_until_configured(host, &job, permit).await;
+    crate::retired_images::replace(host, &mut job).await?;
     if !record.lineage.temporary_volumes.is_empty() {
         super::restart::renew_volumes(host, &job, &record.lineage.temporary_volumes).await;
     }
