@@ -7,7 +7,6 @@ use std::fs::File;
 use std::time::Duration;
 
 use discoverd_api::{Client, DiscoverdError, Instance, Servers, ServiceConfig, ServiceMeta};
-use kit_http::ErrorCode;
 use kit_ids::JobId;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -23,9 +22,6 @@ const HEARTBEAT: Duration = Duration::from_secs(2);
 /// Longer than the registration of a killed update lasts.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for a follower of discoverd to receive a write.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
-const CATCH_UP_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The hosts of a running cluster.
 #[derive(Debug)]
@@ -160,76 +156,10 @@ pub(crate) async fn set_replaced_job(
     hosts: &[Host],
     replaced_job: Option<ReplacedJob>,
 ) -> Result<(), ActionError> {
-    write_progress(&discoverd(hosts)?, &Progress { replaced_job }, CATCH_UP_TIMEOUT).await
-}
-
-/// The lock's holder is the only writer. But a follower before 0.5.0 returns its own index, and may lack the previous write.
-async fn write_progress(
-    client: &Client,
-    progress: &Progress,
-    limit: Duration,
-) -> Result<(), ActionError> {
-    let deadline = Instant::now() + limit;
-    loop {
-        let index = client.meta_from_leader(SERVICE).await?.map_or(0, |meta| meta.index);
-        let meta = ServiceMeta::replace(index, progress).map_err(ActionError::UpdateState)?;
-        let Err(error) = client.set_meta(SERVICE, &meta).await else { return Ok(()) };
-        let is_stale =
-            matches!(error.code(), Some(ErrorCode::PreconditionFailed | ErrorCode::ObjectExists));
-        if !is_stale || Instant::now() >= deadline {
-            return Err(error.into());
-        }
-        sleep(CATCH_UP_INTERVAL).await;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicU64, Ordering};
-
-    use axum::routing::get;
-    use kit_http::{ApiError, Json};
-    use kit_tasks::Tasks;
-
-    use super::*;
-
-    const PROGRESS: Progress = Progress { replaced_job: None };
-
-    /// A follower that starts without metadata, and gets one write closer to `leader_index` with each read.
-    async fn lagging_follower(tasks: &Tasks, leader_index: u64) -> Client {
-        let applied = Arc::new(AtomicU64::new(0));
-        let read = move || async move {
-            match applied.fetch_add(1, Ordering::Relaxed) {
-                0 => Err(ApiError::new(ErrorCode::ObjectNotFound, "no metadata")),
-                index => Ok(Json(ServiceMeta::replace(index, &PROGRESS).unwrap())),
-            }
-        };
-        let write = move |Json(meta): Json<ServiceMeta>| async move {
-            match meta.index {
-                0 => Err(ApiError::object_exists("metadata exists")),
-                index if index == leader_index => Ok(Json(meta)),
-                _ => Err(ApiError::precondition_failed("wrong index")),
-            }
-        };
-        let routes = axum::Router::new().route("/services/{service}/meta", get(read).put(write));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let address = kit_http::serve(tasks, listener, routes).unwrap().addr();
-        Client::new(&Servers::parse(&format!("http://{address}"))).unwrap()
-    }
-
-    #[tokio::test]
-    async fn progress_is_written_after_a_follower_has_caught_up() {
-        let tasks = Tasks::root("test");
-        let client = lagging_follower(&tasks, 2).await;
-        write_progress(&client, &PROGRESS, CATCH_UP_TIMEOUT).await.unwrap();
-    }
-
-    #[tokio::test]
-    async fn a_follower_that_stays_behind_fails_the_write() {
-        let tasks = Tasks::root("test");
-        let client = lagging_follower(&tasks, u64::MAX).await;
-        let error = write_progress(&client, &PROGRESS, Duration::ZERO).await.unwrap_err();
-        assert!(format!("{error:?}").contains("metadata exists"), "{error:?}");
-    }
+    let client = discoverd(hosts)?;
+    // The lock's holder is the only writer.
+    let index = client.meta_from_leader(SERVICE).await?.map_or(0, |meta| meta.index);
+    let meta = ServiceMeta::replace(index, &Progress { replaced_job });
+    client.set_meta(SERVICE, &meta.map_err(ActionError::UpdateState)?).await?;
+    Ok(())
 }

@@ -5,6 +5,8 @@ mod dpkg;
 mod notice;
 pub(crate) mod parts;
 mod plan;
+#[cfg(test)]
+mod preinst_tests;
 mod release;
 mod source;
 mod this_host;
@@ -92,7 +94,7 @@ pub async fn run(args: UpdateArgs, import_images: impl ImportImages) -> anyhow::
     if !args.add.is_empty() {
         Box::pin(parts::add(&args.add, args.this_host, &args.data_dir)).await?;
     } else if !args.this_host && args.images.is_none() && release::is_continuation() {
-        // The updater of 0.5.0 installs no optional parts.
+        // With `--file`, packages may be missing beside the file.
         Box::pin(parts::complete(false, &args.data_dir)).await;
     }
     prepare_host(&args, &import_images).await?;
@@ -164,7 +166,7 @@ async fn install(
     if packages.iter().any(Package::has_programs) && Path::new(IMAGES).is_dir() {
         import_images(data_dir, Path::new(IMAGES)).await?;
     }
-    // Daemons accept packages of layers only after their own update.
+    // A package of layers needs the same version of `flynn`, which comes first.
     for package in packages {
         if others.is_empty() {
             this_host::install(package, &restart, data_dir).await?;

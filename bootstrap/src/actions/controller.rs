@@ -5,9 +5,9 @@ pub(super) mod baseline;
 mod dashboard;
 mod encryption;
 mod engines;
+mod from_0_6;
 mod in_place;
 pub(crate) mod keys;
-mod plain_http;
 mod running;
 mod update;
 
@@ -29,8 +29,8 @@ use crate::steps::{AppSpec, RouteSpec};
 
 pub(crate) use self::encryption::enable_encryption;
 pub(crate) use self::engines::{missing_optional_image, name_conflict};
+pub(crate) use self::from_0_6::require_tls_clients;
 pub(crate) use self::in_place::{recover, recover_local};
-pub(crate) use self::plain_http::require_tls_clients;
 pub(crate) use self::running::{missing_build_image, read_platform, require_images};
 pub(crate) use self::update::{Change, refresh};
 

@@ -92,7 +92,7 @@ impl Package {
         Ok(found)
     }
 
-    /// The layers that it needs from other packages. Releases up to 0.5.0 list none.
+    /// The layers that it needs from other packages.
     pub(super) fn layers(&self) -> String {
         output(Command::new("dpkg-deb").arg("--info").arg(&self.file).arg(LAYERS))
             .unwrap_or_default()

@@ -15,8 +15,6 @@ use crate::start::{self, Restart};
 pub(super) const PROGRAM: &str = "/usr/bin/flynn-host";
 /// How long a new daemon must run before it counts as working.
 const STABLE: Duration = Duration::from_secs(5);
-/// The tilde includes its prereleases.
-const FIRST_WITH_WIREGUARD: &str = "0.4.0~";
 
 pub(super) async fn install(
     package: &Package,
@@ -37,7 +35,6 @@ pub(super) async fn install(
         return restart.ensure_running(Path::new(PROGRAM)).await;
     }
     restart.check()?;
-    check_encryption(package).await?;
     package.check_free_space(data_dir)?;
     let saved = Saved::installed(previous).context("cannot save the installed package")?;
     stdout(&format!("installing version {} on this host\n", package.version));
@@ -54,21 +51,6 @@ pub(super) async fn install(
             "jobs keep running; install a working package with apt, then run `flynn-host start`",
         )),
     }
-}
-
-/// A daemon without WireGuard could neither restore the tunnel after a reboot nor remove it.
-async fn check_encryption(package: &Package) -> anyhow::Result<()> {
-    let status = start::client()?.encryption().await;
-    let version = &package.version;
-    if status.is_ok_and(|status| status.mode != host_api::EncryptionMode::Off)
-        && let Some(installed) = dpkg::installed_version()
-        && dpkg::is_older(version, &installed)?
-        && dpkg::is_older(version, FIRST_WITH_WIREGUARD)?
-    {
-        let message = format!("version {version} cannot encrypt the traffic between hosts");
-        return Err(hinted(message, "run `flynn-host encryption disable` first"));
-    }
-    Ok(())
 }
 
 /// Needs no rollback: jobs use the imported layers, which outlast the package's files.

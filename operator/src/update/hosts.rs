@@ -86,12 +86,8 @@ async fn list(own: &HostClient) -> anyhow::Result<Vec<Host>> {
 }
 
 async fn check(host: &Host, needed: u64) -> anyhow::Result<()> {
-    let status = match host.client.package().await {
-        Err(error) if error.is_not_found() => bail!(
-            "its version cannot receive packages. Run there: apt install ./PACKAGE && flynn-host update"
-        ),
-        result => result.context("it is not responding; --this-host updates only this host")?,
-    };
+    let status = host.client.package().await;
+    let status = status.context("it is not responding; --this-host updates only this host")?;
     ensure!(status.state != PackageState::Installing, "it is still installing a package");
     let free = host.client.health().await?.disk.free;
     ensure!(

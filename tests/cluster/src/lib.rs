@@ -24,7 +24,7 @@ pub use node::{
     Node, TIMEOUT, binaries, enter_network, on_bare_host, on_host, on_host_with_disk,
     on_host_with_disk_size, on_small_host, retry, until,
 };
-pub use packaged::{install_package, on_packaged_cluster};
+pub use packaged::{install_package, on_packaged_cluster, start_packaged_daemon};
 pub use platform::{
     DOMAIN, Platform, controller_client, on_default_platform, on_installed_platform, on_platform,
     on_platform_with_disk, routed_client,

@@ -47,7 +47,7 @@ pub fn on_packaged_cluster(
                 host.init(&binaries()?, &peers)?;
                 nodes.push(start(host)?);
             }
-            import_images(&nodes[0], build)?;
+            nodes.iter().try_for_each(|node| import_images(node, build))?;
             test(Cluster::bootstrap_imported(prefix, network, nodes, &[]).await?).await
         })
     };
@@ -62,16 +62,20 @@ fn use_installed_programs(dir: &Path) -> anyhow::Result<()> {
     PROGRAMS.set(dir.to_owned()).ok().context("a process can have only one packaged cluster")
 }
 
-/// Starts the daemon as on a server without systemd, so that an update can restart it.
 fn start(host: Host) -> anyhow::Result<Node> {
+    start_packaged_daemon(&host)?;
+    let log = host.path_from_outside(&host.data_dir().join("flynn-host.log"));
+    std::os::unix::fs::symlink(log, host.log_path())?;
+    Node::remote(Arc::new(host))
+}
+
+/// Starts the daemon as on a server without systemd, so that an update can restart it.
+pub fn start_packaged_daemon(host: &Host) -> anyhow::Result<()> {
     let cgroup = format!("{}-{}", std::env::var(harness::sandbox::PREFIX_ENV)?, host.id);
     let mut start = host.flynn_host(Path::new("/usr/bin"), &["start", "--data-dir"]);
     start.arg(host.data_dir()).env("FLYNN_HOST_CONFIG", host.config_path());
     start.args(["--", "--id", &host.id, "--external-ip", &host.ip.to_string()]);
-    printed(start.args(["--cgroup-prefix", &cgroup, "--data-dir"]).arg(host.data_dir()))?;
-    let log = host.path_from_outside(&host.data_dir().join("flynn-host.log"));
-    std::os::unix::fs::symlink(log, host.log_path())?;
-    Node::remote(Arc::new(host))
+    printed(start.args(["--cgroup-prefix", &cgroup, "--data-dir"]).arg(host.data_dir())).map(drop)
 }
 
 fn import_images(node: &Node, build: &Path) -> anyhow::Result<()> {

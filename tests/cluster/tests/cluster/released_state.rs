@@ -167,7 +167,7 @@ fn an_export_of_0d0a3d3_is_imported() {
     });
 }
 
-/// `script/test-update` names the client of 0.5.0 or a later release, which creates the app with single requests.
+/// `script/test-update` names the client of 0.6.0.
 #[test]
 fn a_released_client_imports_the_exports_of_all_versions() {
     let client = std::env::var_os("FLYNN_TEST_CLIENT").expect("run script/test-update");
@@ -182,7 +182,6 @@ fn a_released_client_imports_the_exports_of_all_versions() {
         import("second", &data("0d0a3d3/export.tar"))?;
         ensure!(platform.sql("second", "SELECT count(*) FROM orders")? == "1000");
         until_page(&platform, "second", "Hello from Flynn").await?;
-        // The export of 65511c8a has a stale trigger, and needs a consent that the client of 0.5.0 cannot use.
         import("fourth", &data("1e8f4147/export.tar"))?;
         check_shop(&platform, "fourth", &READABLE).await?;
         import("fifth", &data("ee235db6/export.tar"))?;

@@ -76,7 +76,8 @@ fn the_package_installs_only_on_a_system_of_its_architecture() {
     let mut unpack = Command::new("dpkg-deb");
     unpack.arg("--control").arg(Path::new("out").join(package)).current_dir(&dir);
     assert!(unpack.status().unwrap().success());
-    let path = write_programs(dir.path().join("system"), &[("dpkg", "echo arm64")]);
+    let programs = write_programs(dir.path().join("system"), &[("dpkg", "echo arm64")]);
+    let path = format!("{}:/usr/bin:/bin", programs.display());
     let install = |architecture: &str| {
         let mut preinst = Command::new(dir.path().join("DEBIAN/preinst"));
         preinst.arg("install").env("PATH", &path).env("DPKG_MAINTSCRIPT_ARCH", architecture);

@@ -1,4 +1,5 @@
-//! Stops an update that would lock out clients: controllers of 0.4 to 0.6 accept credentials over plain HTTP, and record them.
+//! Needed for the update from 0.6.0, whose controller accepts credentials over plain HTTP, and records them. Stops an
+//! update before the new controller would lock out those clients. New daemons alone do not affect them.
 
 use controller_api::{ClusterKeyStatus, PlainHttpClient};
 
