@@ -9,8 +9,6 @@ use clap::{Parser, Subcommand};
 use kit_clock::SystemClock;
 use kit_tasks::{Running, Tasks};
 
-use crate::file_job::FileCommand;
-
 /// Runs one Flynn component per process.
 #[derive(Debug, Parser)]
 #[command(name = "flynn-component", version)]
@@ -29,11 +27,6 @@ pub(crate) enum Program {
     BackupDrill,
     /// Builds the source on standard input into a slug
     Builder,
-    /// Downloads or uploads one file of the blob store
-    File {
-        #[command(subcommand)]
-        command: FileCommand,
-    },
 }
 
 #[derive(Clone, Copy, Debug, Subcommand)]
@@ -99,12 +92,6 @@ async fn blobstore(tasks: &Tasks) -> anyhow::Result<Running> {
 }
 
 async fn dashboard(tasks: &Tasks) -> anyhow::Result<Running> {
-    // Hosts set this variable for system jobs, and older schedulers start every system app's jobs as such.
-    anyhow::ensure!(
-        variable(host_api::HOST_API_VARIABLE).is_none(),
-        "refusing to run with the rights of a system job: update the scheduler with `flynn-host update`, \
-         or turn the dashboard off with `flynn -a dashboard scale web=0`"
-    );
     Ok(dashboard::start(dashboard::Config::from_env(variable)?, tasks).await?)
 }
 

@@ -1,11 +1,10 @@
 //! The binary for components that can restart without interrupting apps: controller, scheduler, blobstore, gitreceive,
-//! registry, log aggregator, dashboard, builder, backups and file transfers. Each is a library. When invoked as `pre-receive` or
+//! registry, log aggregator, dashboard, builder and backups. Each is a library. When invoked as `pre-receive` or
 //! `flynn-receiver`, it runs gitreceive's hook or receiver.
 
 mod backup_job;
 mod builder_job;
 mod component;
-mod file_job;
 
 use std::time::Duration;
 
@@ -47,9 +46,6 @@ async fn dispatch() -> anyhow::Result<()> {
         Program::Backup => backup_job::back_up().await,
         Program::BackupDrill => backup_job::drill().await,
         Program::Builder => builder_job::run().await,
-        Program::File { command } => {
-            file_job::run(command, std::env::var("CONTROLLER_KEY").ok()).await
-        }
     }
 }
 

@@ -9,7 +9,7 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// This header contains the message of 404 responses that have no body, as old clients expect.
+/// This header contains the message of 404 responses that have no body.
 pub const NOT_FOUND_HEADER: http::HeaderName = http::HeaderName::from_static("flynn-not-found");
 /// This header contains the kind of the missing object, such as `app`, in the same responses.
 pub const NOT_FOUND_KIND_HEADER: http::HeaderName =

@@ -1,4 +1,4 @@
-//! JSON in requests and responses. The output is identical to the original's.
+//! JSON in requests and responses.
 
 use std::time::Duration;
 
@@ -10,7 +10,6 @@ use http::{HeaderMap, HeaderValue, StatusCode, request::Parts};
 use http_body_util::{BodyExt as _, Limited};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::ser::{CharEscape, Formatter};
 
 use crate::error::ApiError;
 use crate::object::ObjectDeserializer;
@@ -83,7 +82,7 @@ pub(crate) fn is_json(headers: &HeaderMap) -> bool {
 
 /// A JSON response with this status.
 pub(crate) fn respond<T: Serialize + ?Sized>(status: StatusCode, body: &T) -> Response {
-    match encode_json(body) {
+    match serde_json::to_vec(body) {
         Ok(bytes) => {
             let json = HeaderValue::from_static("application/json");
             (status, [(CONTENT_TYPE, json)], bytes).into_response()
@@ -120,58 +119,8 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     })
 }
 
-/// Compact JSON with the escapes of the original: `<`, `>`, `&`, U+2028 and U+2029 as `\u` escapes,
-/// and short escapes only for quotes, backslashes, tabs, newlines and returns.
-pub fn encode_json<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, serde_json::Error> {
-    let mut text = Vec::with_capacity(128);
-    value.serialize(&mut serde_json::Serializer::with_formatter(&mut text, Escaping))?;
-    Ok(text)
-}
-
-/// See [`encode_json`].
-struct Escaping;
-
-impl Formatter for Escaping {
-    fn write_string_fragment<W: std::io::Write + ?Sized>(
-        &mut self,
-        writer: &mut W,
-        fragment: &str,
-    ) -> std::io::Result<()> {
-        let mut rest = fragment;
-        let special = ['<', '>', '&', '\u{2028}', '\u{2029}'];
-        while let Some(at) = rest.find(special) {
-            let (plain, from) = rest.split_at(at);
-            writer.write_all(plain.as_bytes())?;
-            let mut chars = from.chars();
-            if let Some(found) = chars.next() {
-                write!(writer, "\\u{:04x}", u32::from(found))?;
-            }
-            rest = chars.as_str();
-        }
-        writer.write_all(rest.as_bytes())
-    }
-
-    fn write_char_escape<W: std::io::Write + ?Sized>(
-        &mut self,
-        writer: &mut W,
-        escape: CharEscape,
-    ) -> std::io::Result<()> {
-        match escape {
-            CharEscape::Quote => writer.write_all(br#"\""#),
-            CharEscape::ReverseSolidus => writer.write_all(br"\\"),
-            CharEscape::Solidus => writer.write_all(b"/"),
-            CharEscape::Backspace => writer.write_all(br"\u0008"),
-            CharEscape::FormFeed => writer.write_all(br"\u000c"),
-            CharEscape::LineFeed => writer.write_all(br"\n"),
-            CharEscape::CarriageReturn => writer.write_all(br"\r"),
-            CharEscape::Tab => writer.write_all(br"\t"),
-            CharEscape::AsciiControl(byte) => write!(writer, "\\u{byte:04x}"),
-        }
-    }
-}
-
-/// For `#[serde(default, deserialize_with = "kit_http::null_as_default")]`: Go clients write `null` for
-/// empty lists and maps.
+/// For `#[serde(default, deserialize_with = "kit_http::null_as_default")]`: stored data and clients may have
+/// `null` for an empty list or map.
 pub fn null_as_default<'de, D, T>(deserializer: D) -> Result<T, D::Error>
 where
     D: serde::Deserializer<'de>,

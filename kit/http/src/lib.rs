@@ -23,7 +23,7 @@ pub use client::{
 };
 pub use component::encode_component;
 pub use error::{ApiError, ErrorCode, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
-pub use json::{AnyJson, BodyLimit, DEFAULT_BODY_LIMIT, Json, Query, encode_json, null_as_default};
+pub use json::{AnyJson, BodyLimit, DEFAULT_BODY_LIMIT, Json, Query, null_as_default};
 pub use router::{RequestId, finish, not_found};
 #[cfg(unix)]
 pub use server::serve_unix;

@@ -38,7 +38,7 @@ impl Event {
     /// An item with this value as compact JSON. A value that cannot be encoded becomes an error
     /// that ends the stream.
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
-        match crate::encode_json(value) {
+        match serde_json::to_vec(value) {
             // JSON is UTF-8.
             Ok(bytes) => Self::data(String::from_utf8_lossy(&bytes)),
             Err(error) => Self::error(error.to_string()),
@@ -166,10 +166,7 @@ mod tests {
         for (event, want) in [
             (Event::data("x").with_id("7"), "id: 7\ndata: x\n\n"),
             (Event::data("x").with_id("7\ndata: forged"), "id: 7data: forged\ndata: x\n\n"),
-            (
-                Event::json(&serde_json::json!({"a": "<b>"})),
-                "data: {\"a\":\"\\u003cb\\u003e\"}\n\n",
-            ),
+            (Event::json(&serde_json::json!({"a": "<b>"})), "data: {\"a\":\"<b>\"}\n\n"),
             (Event::data("one\ntwo"), "data: one\ndata: two\n\n"),
             (Event::error("boom"), "event: error\ndata: boom\n\n"),
         ] {

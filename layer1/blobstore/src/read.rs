@@ -30,7 +30,7 @@ pub(crate) async fn list(store: &Store, dir: &str) -> Result<Response, Error> {
     } else {
         Vec::new()
     };
-    let mut body = kit_http::encode_json(&names).map_err(|_| Error::Internal)?;
+    let mut body = serde_json::to_vec(&names).map_err(|_| Error::Internal)?;
     body.push(b'\n');
     Ok(text(StatusCode::OK, body))
 }

@@ -35,7 +35,7 @@ const NO_SLUGBUILDER: &str = "this cluster cannot build apps without the package
 const RETRY_FOR: Duration = Duration::from_secs(30);
 
 /// The variables the receiver reads.
-const KNOWN: [&str; 18] = [
+const KNOWN: [&str; 16] = [
     "BLOBSTORE_URL",
     "BUILD_KEY",
     BUILD_TIMEOUT,
@@ -46,10 +46,8 @@ const KNOWN: [&str; 18] = [
     DOCKERBUILDER,
     "FLYNN_JOB_ID",
     "FLYNN_RELEASE_ID",
-    "SLUGBUILDER_14_IMAGE_ID",
     "SLUGBUILDER_18_IMAGE_ID",
     "SLUGBUILDER_DEFAULT_MEMORY_LIMIT",
-    "SLUGRUNNER_14_IMAGE_ID",
     "SLUGRUNNER_18_IMAGE_ID",
     "SSH_CLIENT_HOSTS",
     "SSH_CLIENT_KEY",

@@ -168,7 +168,7 @@ fn write_field(out: &mut Vec<u8>, name: &str, value: &[u8]) {
 }
 
 fn write_text(out: &mut Vec<u8>, text: &str) {
-    let quoted = kit_http::encode_json(text).unwrap_or_default();
+    let quoted = serde_json::to_vec(text).unwrap_or_default();
     out.extend_from_slice(quoted.get(1..quoted.len().saturating_sub(1)).unwrap_or_default());
 }
 
@@ -190,11 +190,11 @@ mod tests {
         let end = r#"","process_type":"web","source":"app","stream":"init","timestamp":"2026-01-02T03:04:05.12+02:00"}"#;
         for (text, want) in [
             (&b"plain"[..], "plain"),
-            (b"<&>", r"\u003c\u0026\u003e"),
-            ("\u{2028}\u{2029}é".as_bytes(), r"\u2028\u2029é"),
+            (b"<&>", "<&>"),
+            ("\u{2028}\u{2029}é".as_bytes(), "\u{2028}\u{2029}é"),
             (b"\"\\/", r#"\"\\/"#),
             (b"\t\n\r", r"\t\n\r"),
-            (b"\x00\x08\x0c\x1b\x7f", "\\u0000\\u0008\\u000c\\u001b\x7f"),
+            (b"\x00\x08\x0c\x1b\x7f", "\\u0000\\b\\f\\u001b\x7f"),
             // Each invalid byte becomes one escape, also those of a truncated character.
             (b"a\xffb\xe2\x82c\xe2\x82", r"a\ufffdb\ufffd\ufffdc\ufffd\ufffd"),
         ] {

@@ -98,7 +98,7 @@ impl ClientError {
         matches!(self, Self::NotFound { .. })
     }
 
-    /// The kind of object that was not found, such as `app`. Older servers do not send it.
+    /// The kind of object that was not found, such as `app`.
     pub fn missing_kind(&self) -> Option<&str> {
         self.api()?.missing_kind()
     }

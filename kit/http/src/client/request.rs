@@ -43,7 +43,7 @@ impl Request {
 
     /// Sets a JSON body.
     pub fn json<B: Serialize + ?Sized>(self, body: &B) -> Result<Self, ClientError> {
-        let bytes = crate::encode_json(body).map_err(ClientError::Encode)?;
+        let bytes = serde_json::to_vec(body).map_err(ClientError::Encode)?;
         self.header(CONTENT_TYPE, "application/json").map(|request| request.body(bytes))
     }
 

@@ -55,7 +55,7 @@ async fn bodies_are_decoded_in_the_same_way_everywhere() {
     let too_big = r#"{"code":"request_body_too_big","message":"The provided request body is too big","retry":false}"#;
     let empty = r#"{"name":"","tags":{}}"#;
     for (path, content_type, body, status, want) in [
-        ("/echo", json, r#"{"name":"<a&b>"}"#, 200, r#"{"name":"\u003ca\u0026b\u003e","tags":{}}"#),
+        ("/echo", json, r#"{"name":"<a&b>"}"#, 200, r#"{"name":"<a&b>","tags":{}}"#),
         ("/echo", "application/json; charset=utf-8", "{}", 200, empty),
         ("/echo", json, "null", 200, empty),
         ("/echo", json, r#"{"tags":null,"more":[1]} trailing"#, 200, empty),

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 
 fn same<T: Serialize + DeserializeOwned + Debug>(wire: &str) -> T {
     let value: T = serde_json::from_str(wire).unwrap();
-    let written = kit_http::encode_json(&value).unwrap();
+    let written = serde_json::to_vec(&value).unwrap();
     assert_eq!(String::from_utf8_lossy(&written), wire);
     value
 }

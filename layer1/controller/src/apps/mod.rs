@@ -236,7 +236,7 @@ impl Changes {
     }
 }
 
-/// Stores the changes. The response has the previous `updated_at`, as clients of the original expect.
+/// Checks and stores the changes.
 async fn apply(
     controller: &Controller,
     caller: &Caller,
@@ -260,5 +260,5 @@ async fn apply(
         audit::note("strategy", strategy);
     }
     change.commit().await?;
-    Ok(App { updated_at: before.updated_at, ..after })
+    Ok(after)
 }

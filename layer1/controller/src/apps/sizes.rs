@@ -36,7 +36,7 @@ struct Size {
 
 impl Size {
     fn new(entries: usize, value: &impl Serialize) -> Self {
-        Self { entries, bytes: kit_http::encode_json(value).map_or(usize::MAX, |text| text.len()) }
+        Self { entries, bytes: serde_json::to_vec(value).map_or(usize::MAX, |text| text.len()) }
     }
 
     fn of_map(map: &BTreeMap<String, impl Serialize>) -> Self {

@@ -1,5 +1,5 @@
 //! The extractor for typed request bodies. Its errors name the field at fault, and repeat no value of the wrong type,
-//! which may be a secret. The original's endpoints use `check` instead, because clients know its messages.
+//! which may be a secret. Some endpoints use `check` instead.
 
 use axum::extract::{FromRequest, Request};
 use kit_http::{ApiError, ErrorCode, Json};

@@ -66,7 +66,7 @@ pub async fn respond<T: Serialize + Send + 'static>(
             if !std::mem::take(&mut is_first) {
                 text.push(b',');
             }
-            text.extend(kit_http::encode_json(&item).map_err(|error| Error::internal(&error))?);
+            text.extend(serde_json::to_vec(&item).map_err(|error| Error::internal(&error))?);
         }
         Ok(Bytes::from(text))
     };

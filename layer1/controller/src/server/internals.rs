@@ -195,10 +195,6 @@ pub mod oidc_token {
     pub use crate::integrations::oidc::token::Claims;
 }
 
-pub mod original_client {
-    pub use crate::apps::jobs::original_client::{BLOB_STORE_URL, file_job};
-}
-
 pub mod pages {
     pub use crate::request::pages::respond;
 }

@@ -86,13 +86,11 @@ async fn prepare(controller: Controller, ready: watch::Sender<bool>) {
     controller.tasks().spawn_until_stop("retention", deletions);
 }
 
-/// Registers the controller in discoverd. Routers of the original read the key from the metadata, which only
-/// system jobs can read.
+/// Registers the controller in discoverd. The registration replaces all metadata of an earlier one at this address.
 fn register(controller: &Controller, tasks: &Tasks) {
     let config = controller.config();
     let (Some(discoverd), Some(addr)) = (&config.discoverd, config.advertise) else { return };
-    let key = config.own_key();
-    let instance = Instance::new("http", &addr.to_string()).with_meta("AUTH_KEY", key);
+    let instance = Instance::new("http", &addr.to_string());
     // The task keeps the registration alive; the handle could only end it early.
     drop(discoverd.announce(tasks, SERVICE, ServiceConfig::default(), instance));
 }

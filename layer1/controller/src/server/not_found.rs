@@ -1,15 +1,15 @@
-//! Names the missing object in a header of 404 responses. Their body stays empty, which is how older clients
-//! recognize them, with one exception in `describe`. An app that the caller cannot see is described as a missing one.
+//! Names the missing object in a header of 404 responses, whose body stays empty. An app that the caller cannot see is
+//! described as a missing one.
 
 use std::collections::BTreeMap;
 
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{MatchedPath, Query, RawPathParams, Request, State};
 use axum::middleware::Next;
-use axum::response::{IntoResponse as _, Response};
+use axum::response::Response;
 use http::header::CONTENT_TYPE;
 use http::{StatusCode, Uri};
-use kit_http::{ApiError, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
+use kit_http::{NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};
 use kit_pg::GenericClient;
 
 use crate::apps::resources::operations::install_hint;
@@ -41,12 +41,6 @@ pub(crate) async fn describe(
         Ok(client) => target.missing(&client).await.ok().flatten(),
         Err(_) => None,
     };
-    // The original client takes an empty 404 here for an app without a release, so `info` and `env` would succeed.
-    if let Some(missing) = missing.as_ref().filter(|missing| missing.kind == "app")
-        && route.as_str() == "/apps/{app}/release"
-    {
-        response = ApiError::object_not_found(&missing.message).into_response();
-    }
     if let Some(Missing { kind, message }) = missing
         && let (Ok(kind), Ok(message)) = (kind.parse(), message.parse())
     {

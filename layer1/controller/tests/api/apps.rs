@@ -190,29 +190,3 @@ async fn the_summary_names_what_other_apps_depend_on_and_no_secrets() {
     assert_eq!(server.get("/apps/peer/info").await.json()["dependent_routes"], json!([]));
     server.stop().await;
 }
-
-#[tokio::test]
-async fn the_original_client_gets_errors_that_it_does_not_ignore() {
-    let server = start().await;
-    create(&server, "empty").await;
-    assert_eq!(server.get("/apps/empty/release").await.line(), "404 ");
-    let missing = server.get("/apps/missing/release").await;
-    assert_eq!(
-        (missing.status, missing.field("message")),
-        (404, r#"app "missing" not found"#.into())
-    );
-
-    let dump = ["bash", "-c", "set -o pipefail; pg_dumpall --clean --if-exists | gzip -9"];
-    let delete = ["curl", "-XDELETE", "http://blobstore.discoverd/slugs"];
-    for (name, args, reason) in
-        [("postgres", dump, "could not be restored"), ("blobstore", delete, "has no curl")]
-    {
-        let app = json!({"name": name, "meta": {"flynn-system-app": "true"}});
-        let id = post(&server, "/apps", app).await.field("id");
-        let release = release(&server, &id, &["web"]).await;
-        let job = json!({"release": release, "args": args, "disable_log": true, "partition": "background"});
-        let refused = server.post(&format!("/apps/{name}/jobs"), &job.to_string()).await;
-        assert!(refused.status == 400 && refused.body.contains(reason), "{refused:?}");
-    }
-    server.stop().await;
-}

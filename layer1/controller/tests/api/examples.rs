@@ -100,8 +100,10 @@ async fn apps_are_made_and_changed_in_part() {
         assert_eq!(server.get(&path).await.body, created.body, "{path}");
     }
     let changed = server.post("/apps/demo", r#"{"strategy":"one-by-one","meta":null}"#).await;
-    assert_eq!(changed.body, created.body.replace("all-at-once", "one-by-one"));
-    assert_ne!(server.get("/apps/demo").await.field("updated_at"), created.field("updated_at"));
+    assert_eq!(changed.field("strategy"), "one-by-one");
+    assert_eq!(changed.json()["meta"], created.json()["meta"]);
+    assert_ne!(changed.field("updated_at"), created.field("updated_at"));
+    assert_eq!(server.get("/apps/demo").await.body, changed.body);
     let cleared = server.post("/apps/demo/meta", r#"{"meta":{}}"#).await;
     assert!(cleared.body.contains(r#""meta":{},"strategy":"one-by-one""#), "{}", cleared.body);
     let timeout = server.post("/apps/demo", r#"{"deploy_timeout":30,"name":"other"}"#).await;
@@ -143,7 +145,7 @@ async fn artifacts_and_releases_are_stored_as_given() {
     let made = server.post("/releases", &body).await;
     let small = RES.replace("1073741824", "5");
     let want = format!(
-        r#"200 {{"id":"<C>","app_id":"<A>","artifacts":["<B>"],"env":{{"K":"v \u003c\u0026\u003e"}},"meta":{{"git":"true"}},"processes":{{"web":{{"args":["/bin/web"],"ports":[{{"port":0,"proto":"tcp"}}],"service":"demo-web","resources":{RES}}},"worker":{{"args":["w"],"resources":{small}}}}},"created_at":"<t>","number":1,"description":"Deploy uploaded code ({}); Set K"}}"#,
+        r#"200 {{"id":"<C>","app_id":"<A>","artifacts":["<B>"],"env":{{"K":"v <&>"}},"meta":{{"git":"true"}},"processes":{{"web":{{"args":["/bin/web"],"ports":[{{"port":0,"proto":"tcp"}}],"service":"demo-web","resources":{RES}}},"worker":{{"args":["w"],"resources":{small}}}}},"created_at":"<t>","number":1,"description":"Deploy uploaded code ({}); Set K"}}"#,
         &id[..7]
     );
     assert_eq!(ids.redact(&made.line()), want);

@@ -13,7 +13,6 @@ use kit_ids::ArtifactId;
 use super::access::Access;
 use super::image_files::ImageFiles;
 use super::method::Method;
-use super::stack::Stack;
 use super::{
     Order, ReceiveError, StageContext, base_images, build_checked, interrupted, target, unless,
 };
@@ -76,7 +75,6 @@ async fn prepare<'a>(
         push_build: None,
         order,
         target,
-        stack: Stack::of(None)?,
         method,
         base_images,
         image_files: ImageFiles::default(),

@@ -18,7 +18,7 @@ use tokio::io::WriteHalf;
 use tokio::time::timeout;
 
 use super::attached::{JobError, Listener, Progress, TERM, send};
-use super::{StageContext, dates, defaults, runtimes, shared};
+use super::{StageContext, dates, defaults, runtimes, shared, stack};
 use crate::pipe;
 use crate::push_context;
 use crate::settings::BUILD_ENV;
@@ -210,8 +210,7 @@ fn request(
     slug: &ArtifactId,
     runtimes: Vec<ArtifactId>,
 ) -> Result<NewJob, BuildError> {
-    let image =
-        context.method.builder(context.stack, context.settings).map_err(BuildError::Image)?;
+    let image = context.method.builder(context.settings).map_err(BuildError::Image)?;
     let mut env = env(context, slug)?;
     env.insert(slug::BUILD_IMAGE_VARIABLE.to_owned(), image.to_string());
     Ok(NewJob {
@@ -277,9 +276,8 @@ fn env(
             &serde_json::json!(context.base_images).to_string(),
         );
     }
-    let (stack, cf_stack) = context.stack.build_names();
-    set("STACK", stack);
-    set("CF_STACK", cf_stack);
+    set("STACK", stack::NAME);
+    set("CF_STACK", stack::CLOUD_FOUNDRY_NAME);
     set("SOURCE_VERSION", &context.order.revision);
     if context.target.app.is_preview() {
         set(slug::PREVIEW_VARIABLE, "true");

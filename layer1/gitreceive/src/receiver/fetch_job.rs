@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use super::access::Access;
 use super::attached::{JobError, listen, send};
 use super::build::{self, BuildError};
-use super::stack::Stack;
+use super::stack;
 use super::{ReceiveError, fetching, target};
 use crate::git::Git;
 use crate::settings::Settings;
@@ -88,7 +88,7 @@ async fn start(
     env.extend(build::cluster_ca(&access.platform).await);
     env.insert(slug::FETCH_VARIABLE.to_owned(), "true".to_owned());
     env.insert("SLUG_IMAGE_ID".to_owned(), job.to_string());
-    let image = Stack::Heroku18.builder(settings).map_err(BuildError::Image)?;
+    let image = stack::builder(settings).map_err(BuildError::Image)?;
     let mut new_job =
         NewJob { artifacts: vec![image], env, ..build::job(settings, release.as_ref(), job)? };
     new_job.meta.insert(controller_api::META_FETCH.to_owned(), "true".to_owned());

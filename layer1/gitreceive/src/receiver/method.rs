@@ -7,8 +7,7 @@ use std::path::{Component, Path};
 
 use kit_ids::ArtifactId;
 
-use super::ReceiveError;
-use super::stack::Stack;
+use super::{ReceiveError, stack};
 use crate::settings::Settings;
 use crate::source::Source;
 
@@ -36,9 +35,9 @@ const PROFILE: &str = "build";
 
 impl Method {
     /// The image of the build job.
-    pub(super) fn builder(&self, stack: Stack, settings: &Settings) -> Result<ArtifactId, String> {
+    pub(super) fn builder(&self, settings: &Settings) -> Result<ArtifactId, String> {
         match self {
-            Self::Buildpack => stack.builder(settings),
+            Self::Buildpack => stack::builder(settings),
             Self::Dockerfile(_) | Self::Image(_) => settings.dockerfile_image(),
         }
     }
@@ -46,13 +45,15 @@ impl Method {
     /// All images that have to be there, by what errors call them.
     pub(super) fn images(
         &self,
-        stack: Stack,
         settings: &Settings,
     ) -> Vec<(&'static str, Result<ArtifactId, String>)> {
         match self {
-            Self::Buildpack => stack.images(settings).into(),
+            Self::Buildpack => vec![
+                ("slugbuilder", stack::builder(settings)),
+                ("slugrunner", stack::runner(settings)),
+            ],
             Self::Dockerfile(_) | Self::Image(_) => {
-                vec![("dockerbuilder", self.builder(stack, settings))]
+                vec![("dockerbuilder", self.builder(settings))]
             }
         }
     }

@@ -55,7 +55,6 @@ use attached::JobError;
 use build::{BuildError, SavingCaches};
 use image_files::ImageFiles;
 use method::Method;
-use stack::Stack;
 
 pub(crate) use build::{BUILD_TYPE, META_JOB, META_PUSH};
 
@@ -90,7 +89,9 @@ pub(crate) enum ReceiveError {
     NoId,
     #[error("Error getting current app release")]
     CurrentRelease(#[source] ClientError),
-    #[error("Unknown FLYNN_STACK: {0:?}")]
+    #[error(
+        "Unknown FLYNN_STACK: {0:?}. To use the default stack, run `flynn env unset FLYNN_STACK`"
+    )]
     UnknownStack(String),
     #[error("invalid BUILD_WITH {0:?}: expected dockerfile or buildpack")]
     UnknownMethod(String),
@@ -198,7 +199,6 @@ struct StageContext<'a> {
     push_build: Option<String>,
     order: Order,
     target: Target,
-    stack: Stack,
     method: Method,
     /// The references of other services' images, by the words that name them in the Dockerfile.
     base_images: BTreeMap<String, String>,
@@ -358,7 +358,7 @@ async fn prepare<'a>(
 ) -> Result<StageContext<'a>, ReceiveError> {
     let (controller, platform) = (access.controller.clone(), access.platform.clone());
     let release = target.release.as_ref();
-    let stack = Stack::of(release)?;
+    stack::check(release)?;
     let is_buildpack_app = release.is_some_and(release::is_of_slug);
     let app_json = app_json::read(source, &order.env_on(release), target.app.is_preview())?;
     let mut process_settings = process_settings::read(&app_json)?;
@@ -375,10 +375,7 @@ async fn prepare<'a>(
     let (method, note) = method::choose(&env, source, is_buildpack_app)?;
     let image_files = image_files::read(source, &env, &method)?;
     lines.extend(frameworks::apply(source, &method, &app_json, &target, &mut order));
-    for warning in stack.warnings() {
-        terminal.print_line(warning).await;
-    }
-    for (image, id) in method.images(stack, settings) {
+    for (image, id) in method.images(settings) {
         let missing = |reason| ReceiveError::Image { image, reason };
         let id = id.map_err(missing)?;
         let found = platform.artifact(&id).await;
@@ -398,7 +395,6 @@ async fn prepare<'a>(
         push_build: access.build.as_ref().map(|build| build.id.clone()),
         order,
         target,
-        stack,
         method,
         base_images: BTreeMap::new(),
         image_files,

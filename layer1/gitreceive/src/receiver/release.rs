@@ -5,7 +5,7 @@ use registry_api::build::META_STACK;
 
 use super::image_files::Command;
 use super::method::Method;
-use super::{ReceiveError, StageContext};
+use super::{ReceiveError, StageContext, stack};
 
 pub(super) fn build_result(
     context: &StageContext<'_>,
@@ -25,8 +25,8 @@ pub(super) fn build_result(
     match &context.method {
         Method::Buildpack => {
             let missing = |reason| ReceiveError::Image { image: "slugrunner", reason };
-            build.runner = Some(context.stack.runner(context.settings).map_err(missing)?);
-            build.meta.insert(META_STACK.to_owned(), context.stack.meta().to_owned());
+            build.runner = Some(stack::runner(context.settings).map_err(missing)?);
+            build.meta.insert(META_STACK.to_owned(), stack::STORED_NAME.to_owned());
         }
         Method::Dockerfile(_) | Method::Image(_) => {
             let entrypoint = registry_api::entrypoint(artifact);

@@ -22,7 +22,7 @@ use super::attached::{listen, send};
 use super::build::{self, BuildError};
 use super::method::Method;
 use super::runtimes::{Mounts, layer_path};
-use super::{ReceiveError, StageContext, defaults, release, token};
+use super::{ReceiveError, StageContext, defaults, release, stack, token};
 use crate::blobs::{Blobs, Stored, Version};
 use crate::source::Source;
 use crate::terminal::Terminal;
@@ -141,7 +141,7 @@ async fn find_or_install(
     request: RuntimeRequest,
     terminal: &mut Terminal,
 ) -> Result<Vec<Runtime>, ReceiveError> {
-    let image = context.stack.builder(context.settings).map_err(BuildError::Image)?;
+    let image = stack::builder(context.settings).map_err(BuildError::Image)?;
     let env: BTreeMap<_, _> = context.settings.build_env().collect();
     let settings = hex::encode(Sha256::digest(format!("{image} {env:?}")));
     let now = SystemClock::start().wall().since_epoch().as_secs();

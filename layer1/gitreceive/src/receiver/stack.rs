@@ -1,4 +1,4 @@
-//! The stack an app is built for. There is one; the names of the wire are those of the original's.
+//! The stack that buildpacks build for. There is only one.
 
 use controller_api::Release;
 use kit_ids::ArtifactId;
@@ -6,74 +6,30 @@ use kit_ids::ArtifactId;
 use super::ReceiveError;
 use crate::settings::Settings;
 
-/// A stack by the name that stands in releases.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stack {
-    /// Gone: only a platform that has its images can build for it.
-    Cedar14,
-    Heroku18,
+/// The variable `STACK` of builds.
+pub(super) const NAME: &str = "heroku-24";
+/// The variable `CF_STACK` of builds.
+pub(super) const CLOUD_FOUNDRY_NAME: &str = "cflinuxfs3";
+/// The stack's name in the metadata of releases.
+pub(super) const STORED_NAME: &str = "heroku-18";
+
+/// Refuses an app whose current release requests another stack.
+pub(super) fn check(release: Option<&Release>) -> Result<(), ReceiveError> {
+    let wanted = release.and_then(|release| release.env.get("FLYNN_STACK"));
+    match wanted.map(String::as_str) {
+        None | Some("" | NAME | STORED_NAME) => Ok(()),
+        Some(other) => Err(ReceiveError::UnknownStack(other.to_owned())),
+    }
 }
 
-const DEPRECATED: [&str; 2] = [
-    "WARNING: The cedar-14 stack is deprecated and does not receive security updates.",
-    "WARNING: Unset FLYNN_STACK to use the default stack.",
-];
+/// The image in which slugs are built.
+pub(super) fn builder(settings: &Settings) -> Result<ArtifactId, String> {
+    settings.image("SLUGBUILDER_18_IMAGE_ID")
+}
 
-impl Stack {
-    /// What the current release asks for.
-    pub(super) fn of(release: Option<&Release>) -> Result<Self, ReceiveError> {
-        let wanted = release.and_then(|release| release.env.get("FLYNN_STACK"));
-        match wanted.map(String::as_str) {
-            None | Some("" | "heroku-18" | "heroku-24") => Ok(Self::Heroku18),
-            Some("cedar-14") => Ok(Self::Cedar14),
-            Some(other) => Err(ReceiveError::UnknownStack(other.to_owned())),
-        }
-    }
-
-    pub(super) fn warnings(self) -> &'static [&'static str] {
-        match self {
-            Self::Cedar14 => &DEPRECATED,
-            Self::Heroku18 => &[],
-        }
-    }
-
-    /// The value of the releases' `slugrunner.stack`.
-    pub(super) fn meta(self) -> &'static str {
-        match self {
-            Self::Cedar14 => "cedar-14",
-            Self::Heroku18 => "heroku-18",
-        }
-    }
-
-    /// STACK and CF_STACK of builds: buildpacks of today refuse names of the past.
-    pub(super) fn build_names(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Cedar14 => ("cedar-14", "cflinuxfs2"),
-            Self::Heroku18 => ("heroku-24", "cflinuxfs3"),
-        }
-    }
-
-    /// The two images, by what errors call them.
-    pub(super) fn images(
-        self,
-        settings: &Settings,
-    ) -> [(&'static str, Result<ArtifactId, String>); 2] {
-        [("slugbuilder", self.builder(settings)), ("slugrunner", self.runner(settings))]
-    }
-
-    pub(super) fn builder(self, settings: &Settings) -> Result<ArtifactId, String> {
-        settings.image(match self {
-            Self::Cedar14 => "SLUGBUILDER_14_IMAGE_ID",
-            Self::Heroku18 => "SLUGBUILDER_18_IMAGE_ID",
-        })
-    }
-
-    pub(super) fn runner(self, settings: &Settings) -> Result<ArtifactId, String> {
-        settings.image(match self {
-            Self::Cedar14 => "SLUGRUNNER_14_IMAGE_ID",
-            Self::Heroku18 => "SLUGRUNNER_18_IMAGE_ID",
-        })
-    }
+/// The image in which slugs run.
+pub(super) fn runner(settings: &Settings) -> Result<ArtifactId, String> {
+    settings.image("SLUGRUNNER_18_IMAGE_ID")
 }
 
 #[cfg(test)]
@@ -81,24 +37,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_current_release_names_the_stack() {
-        for (wanted, stack) in [
-            (None, Some(Stack::Heroku18)),
-            (Some("heroku-18"), Some(Stack::Heroku18)),
-            (Some("heroku-24"), Some(Stack::Heroku18)),
-            (Some("cedar-14"), Some(Stack::Cedar14)),
-            (Some("x"), None),
-        ] {
-            let env = wanted.map(|name: &str| ("FLYNN_STACK".to_owned(), name.to_owned()));
-            let release = Release { env: env.into_iter().collect(), ..Release::default() };
-            assert_eq!(Stack::of(Some(&release)).ok(), stack, "{wanted:?}");
+    fn other_stacks_are_refused() {
+        assert!(check(None).is_ok());
+        for (name, is_known) in [("heroku-18", true), ("heroku-24", true), ("cedar-14", false)] {
+            let env = [("FLYNN_STACK".to_owned(), name.to_owned())].into();
+            let release = Release { env, ..Release::default() };
+            assert_eq!(check(Some(&release)).is_ok(), is_known, "{name}");
         }
-        let release = Release {
-            env: [("FLYNN_STACK".to_owned(), "x".to_owned())].into(),
-            ..Release::default()
-        };
-        let error = Stack::of(Some(&release)).unwrap_err();
-        assert_eq!(error.to_string(), "Unknown FLYNN_STACK: \"x\"");
-        assert_eq!(Stack::of(None).unwrap().meta(), "heroku-18");
     }
 }

@@ -251,9 +251,6 @@ async fn whatever_fails_rejects_the_push_and_a_later_one_works() {
     let env = json!({"FLYNN_STACK": "x"});
     world.controller.state().releases.push(json!({"id": RUNNER, "env": env}));
     rejected("ERROR: Unknown FLYNN_STACK: \"x\"").await;
-    let env = json!({"FLYNN_STACK": "cedar-14"});
-    world.controller.state().releases.push(json!({"id": RUNNER, "env": env}));
-    rejected("WARNING: The cedar-14 stack is deprecated").await;
 
     world.controller.state().releases.clear();
     plan(&|_| {});

@@ -9,7 +9,7 @@ const WANT: &str = r#"{"host_id":"host1","job_id":"host1-aaa","msg":"hello","pro
 {"host_id":"host1","job_id":"host1-aaa","msg":"init line","process_type":"web","source":"app","stream":"init","timestamp":"2026-01-02T03:04:05.000005Z"}
 {"host_id":"host2","job_id":"host2-ddd","msg":"unknown id","process_type":"web","source":"app","stream":"unknown","timestamp":"2026-01-02T03:04:05.000006Z"}
 {"host_id":"host1","source":"app","stream":"stdout","timestamp":"2026-01-02T03:04:05.000007Z"}
-{"host_id":"host1","job_id":"b.c","msg":"utf8 é \u003c\u0026\u003e \"q\"","process_type":"a","source":"app","stream":"stdout","timestamp":"2026-01-02T03:04:05.000008Z"}
+{"host_id":"host1","job_id":"b.c","msg":"utf8 é <&> \"q\"","process_type":"a","source":"app","stream":"stdout","timestamp":"2026-01-02T03:04:05.000008Z"}
 {"host_id":"host1","job_id":"x","msg":"\ufffd\ufffd bad","process_type":"web","source":"app","stream":"stdout","timestamp":"2026-01-02T03:04:05.00001Z"}
 "#;
 

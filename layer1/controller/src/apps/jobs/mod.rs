@@ -7,7 +7,6 @@ pub(crate) mod fencing;
 pub(crate) mod host_caches;
 pub(crate) mod kill;
 pub(crate) mod log;
-pub(crate) mod original_client;
 pub(crate) mod run;
 pub(crate) mod scheduler;
 pub(crate) mod shared_volumes;

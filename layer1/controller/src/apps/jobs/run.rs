@@ -184,8 +184,8 @@ impl JobSpec {
         let app = store::apps::find(&client, app).await?;
         let release = request.release.as_ref().map_or("", |id| id.as_str());
         let release = store::releases::find(&client, release).await?;
-        let (app, release, request) = if caller.is_cluster_admin() {
-            super::original_client::adapt(&client, app, release, request).await?
+        let release = if caller.is_cluster_admin() {
+            release
         } else {
             let release = Self::usable_part(&client, &app, release).await?;
             fields::job(caller, &request, &release)?;
@@ -195,7 +195,7 @@ impl JobSpec {
                     return Err(missing_artifact(artifact));
                 }
             }
-            (app, release, request)
+            release
         };
         // Database consoles run in an app, but with the release of a system app.
         if store::hold::is_held(&client).await? {

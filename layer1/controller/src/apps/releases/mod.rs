@@ -248,7 +248,7 @@ pub(crate) async fn list_of_app(
     pages::respond(pages::read(&controller, keys, store::releases::page).map_ok(show)).await
 }
 
-/// `GET /apps/A/release`. For a console, the original client runs the release of the database's app.
+/// `GET /apps/A/release`. For a console, a client runs the release of the database's app.
 pub(crate) async fn current(
     controller: Controller,
     caller: Caller,

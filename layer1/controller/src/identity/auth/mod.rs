@@ -27,7 +27,7 @@ use crate::store;
 /// Distinguishes tokens from keys, and lets secret scanners find them.
 pub(crate) const TOKEN_PREFIX: &str = "flynn_";
 
-/// Says how to log in. Clients of the original expect no body in a 401 for a missing or wrong key.
+/// Says how to log in. A 401 for a missing or wrong key has no body.
 const HINT_HEADER: HeaderName = HeaderName::from_static("flynn-unauthorized");
 const HINT: &str =
     "valid credentials are required: run `flynn login DOMAIN`, or send a token as the password";

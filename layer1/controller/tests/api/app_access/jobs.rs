@@ -95,14 +95,10 @@ async fn partitions_profiles_and_the_platforms_metadata_are_refused(world: &Worl
 }
 
 async fn other_apps_releases_cannot_be_run(world: &World) {
-    // With a key, this job is replaced by a system job of the blob store.
-    let transfer = r#"{"release":"ID","args":["curl","http://blobstore.discoverd/slugs/layers/aa11.squashfs"]}"#;
+    let body = r#"{"release":"ID","release_env":true}"#;
     let blobstore = system_app(&world.server, "blobstore").await;
     for other in [&world.blog, &world.controller, &blobstore] {
-        for body in [r#"{"release":"ID","release_env":true}"#, transfer] {
-            assert_hidden(&world.owner, (Method::POST, "/apps/shop/jobs", body), &other.release)
-                .await;
-        }
+        assert_hidden(&world.owner, (Method::POST, "/apps/shop/jobs", body), &other.release).await;
     }
 }
 

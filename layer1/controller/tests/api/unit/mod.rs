@@ -31,7 +31,6 @@ mod json_body;
 mod login_attempts;
 mod master_keys;
 mod oidc_profile;
-mod original_client;
 mod pages;
 mod preview_request;
 mod promotion;
