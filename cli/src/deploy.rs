@@ -183,7 +183,8 @@ pub(crate) async fn change_json(
         let base = release.value.id.clone();
         edit(&mut release)?;
         let new = &mut release.value;
-        (new.id, new.app_id, new.artifact) = (None, controller.app(app).await?.id, None);
+        new.id = None;
+        new.app_id = controller.app(app).await?.id;
         let created = controller.create_release_from(&release).await?;
         let id = created
             .id

@@ -142,10 +142,6 @@ async fn update(
         Some(id) => Some(deploy::find::<Lossless<Release>>(&controller, &app, id).await?),
         None => None,
     };
-    for (name, _) in changes.value.processes.iter().filter(|(_, process)| process.data) {
-        context
-            .stderr(format!("warning: `data` of process {name:?} is deprecated: use `volumes`"))?;
-    }
     let id = deploy::change_json(&controller, &app, context, |release| {
         let mut base = chosen.clone().unwrap_or_else(|| std::mem::take(release));
         if base.value.id.is_none() {

@@ -82,15 +82,12 @@ impl Database {
 
     /// A job in the database's image with credentials for this database only.
     pub(crate) fn job<T: AsRef<str>>(&self, program: &str, arguments: &[T]) -> NewJob {
-        let arguments: Vec<String> =
-            arguments.iter().map(|argument| argument.as_ref().to_owned()).collect();
+        let arguments = arguments.iter().map(|argument| argument.as_ref().to_owned());
         NewJob {
             release: self.release.id.clone(),
             env: self.env.clone(),
             disable_log: true,
-            args: std::iter::once(program.to_owned()).chain(arguments.iter().cloned()).collect(),
-            entrypoint: vec![program.to_owned()],
-            cmd: arguments,
+            args: std::iter::once(program.to_owned()).chain(arguments).collect(),
             ..NewJob::default()
         }
     }

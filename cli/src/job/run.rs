@@ -177,9 +177,6 @@ pub fn new_job(
         release_env: true,
         env: args.env.clone(),
         disable_log: !args.detach && !args.enable_log,
-        // Older controllers read these fields.
-        entrypoint: command.iter().take(1).cloned().collect(),
-        cmd: command.iter().skip(1).cloned().collect(),
         args: command,
         profiles: listed(args.profiles.as_deref()),
         mounts_from: args.mounts_from.clone().or(args.process.clone()).unwrap_or_default(),

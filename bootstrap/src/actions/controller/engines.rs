@@ -169,7 +169,8 @@ async fn refresh_resource(
     let mut next = current.clone();
     next.artifacts =
         known.id.into_iter().chain(current.artifacts.iter().skip(1).cloned()).collect();
-    (next.id, next.artifact, next.created_at) = (Some(ReleaseId::random()), None, None);
+    next.id = Some(ReleaseId::random());
+    next.created_at = None;
     deploy(name, &next, &current, client).await.map(|()| Change::Made)
 }
 

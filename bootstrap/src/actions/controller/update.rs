@@ -156,7 +156,8 @@ async fn refresh_app(
     // An engine may have added layers that it fetched.
     let added = current.artifacts.iter().skip(1).filter(|_| spec.provider.is_some());
     next.artifacts = known.id.iter().chain(added).cloned().collect();
-    (next.id, next.artifact, next.created_at) = (Some(ReleaseId::random()), None, None);
+    next.id = Some(ReleaseId::random());
+    next.created_at = None;
     // This is what the next version compares with.
     plan.release.env.extend(env);
     plan.release.processes = processes;

@@ -21,7 +21,6 @@ fn job(words: &str, git: bool) -> NewJob {
 fn options_after_the_command_are_passed_through() {
     let plain = job("run ls -l --detached", false);
     assert_eq!(plain.args, ["ls", "-l", "--detached"]);
-    assert_eq!((plain.entrypoint.len(), plain.cmd.len()), (1, 2));
     assert!(plain.release_env && plain.disable_log);
     assert!(!job("run -l ls", false).disable_log);
     assert!(!job("run -d ls", false).disable_log);

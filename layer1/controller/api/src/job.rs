@@ -246,12 +246,6 @@ pub struct NewJob {
     /// The seconds after which its host stops it.
     #[serde(skip_serializing_if = "absent")]
     pub time_limit: Option<u32>,
-    /// Deprecated: the end of `args`.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub cmd: Vec<String>,
-    /// Deprecated: the start of `args`.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub entrypoint: Vec<String>,
 }
 
 crate::names::text_enum! {

@@ -192,7 +192,7 @@ impl<'a> JobBuilder<'a> {
         let entrypoint = self.entrypoint(&request.process_type);
         let mounts = self.release.processes.get(&request.mounts_from);
         let mut config = ContainerConfig {
-            args: one_off_args(request, &entrypoint),
+            args: args_or_default(&request.args, &entrypoint),
             env: self.one_off_env(&id, request, entrypoint.env),
             tty: request.tty,
             stdin,
@@ -255,14 +255,14 @@ impl<'a> JobBuilder<'a> {
     ) -> Result<(), BuildJobError> {
         let mut overrides = self.overrides(&request.process_type)?;
         let process = overrides.process;
-        let command = one_off_args(request, &Entrypoint::default());
+        let command = args_or_default(&request.args, &Entrypoint::default());
         if !command.is_empty() {
             overrides.settings.command = Some(command);
         }
         if !request.user.is_empty() {
             overrides.settings.user.clone_from(&request.user);
         }
-        config.args = process_args(process, &self.entrypoint(&request.process_type));
+        config.args = args_or_default(&process.args, &self.entrypoint(&request.process_type));
         config.stop_timeout = process.stop_timeout;
         overrides.apply(config);
         for (name, limit) in &process.resources.0 {
@@ -467,7 +467,7 @@ fn layers(artifact: &Artifact, image: &ImageManifest) -> Vec<Mountspec> {
 fn process_config(process: &ProcessType, entrypoint: &Entrypoint) -> ContainerConfig {
     let capabilities = process.linux_capabilities.clone();
     ContainerConfig {
-        args: process_args(process, entrypoint),
+        args: args_or_default(&process.args, entrypoint),
         mounts: process.mounts.clone(),
         ports: process.ports.iter().cloned().map(Into::into).collect(),
         working_dir: entrypoint.cwd.clone(),
@@ -486,22 +486,9 @@ fn process_config(process: &ProcessType, entrypoint: &Entrypoint) -> ContainerCo
     }
 }
 
-fn process_args(process: &ProcessType, entrypoint: &Entrypoint) -> Vec<String> {
-    if !process.args.is_empty() {
-        return process.args.clone();
-    }
-    if !entrypoint.args.is_empty() {
-        return entrypoint.args.clone();
-    }
-    [process.entrypoint.clone(), process.cmd.clone()].concat()
-}
-
-fn one_off_args(request: &NewJob, entrypoint: &Entrypoint) -> Vec<String> {
-    let deprecated = [request.entrypoint.clone(), request.cmd.clone()].concat();
-    [&request.args, &deprecated]
-        .into_iter()
-        .find(|args| !args.is_empty())
-        .map_or_else(|| entrypoint.args.clone(), Clone::clone)
+/// The command in `args`, or else the image's.
+fn args_or_default(args: &[String], entrypoint: &Entrypoint) -> Vec<String> {
+    if args.is_empty() { entrypoint.args.clone() } else { args.to_vec() }
 }
 
 fn profiles(names: &[String]) -> Result<Vec<Profile>, BuildJobError> {

@@ -34,13 +34,10 @@ pub struct Release {
     /// When it was created.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub created_at: Option<Timestamp>,
-    /// Deprecated: the first of `artifacts`.
-    #[serde(deserialize_with = "blank_as_none", skip_serializing_if = "absent")]
-    pub artifact: Option<ArtifactId>,
     /// Counts the app's releases from 1 and is never reused.
     ///
-    /// Older controllers send 0. The controller sets this and the next two fields and ignores them in requests, so a
-    /// copy of a release does not inherit them.
+    /// The controller sets this and the next two fields and ignores them in requests, so a copy of
+    /// a release does not inherit them.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub number: i64,
     /// The request's header `Flynn-Author`, or else the author of a pushed commit. It is not authenticated.
@@ -183,15 +180,6 @@ pub struct ProcessType {
     /// Nanoseconds from SIGTERM to SIGKILL; 0 means 30 seconds.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
     pub stop_timeout: Nanoseconds,
-    /// Deprecated: the end of `args`.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub cmd: Vec<String>,
-    /// Deprecated: the start of `args`.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub entrypoint: Vec<String>,
-    /// Deprecated: a volume at `/data`.
-    #[serde(deserialize_with = "lenient", skip_serializing_if = "absent")]
-    pub data: bool,
 }
 
 /// A port a process listens on.

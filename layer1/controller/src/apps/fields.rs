@@ -95,10 +95,9 @@ pub fn restricted_in_release(release: &Release, current: &Release) -> Option<Str
         id,
         meta,
         processes,
-        // `releases::create` and `releases::rules` check these three.
+        // `releases::create` and `releases::rules` check these two.
         app_id: _,
         artifacts: _,
-        artifact: _,
         // Hosts act on variables only in system jobs, or with effects inside the job.
         env: _,
         number: _,
@@ -139,10 +138,7 @@ pub fn restricted_in_process(
         // The team's quota limits memory.
         resources: _,
         args: _,
-        cmd: _,
-        entrypoint: _,
         env: _,
-        data: _,
         stop_timeout: _,
     } = process;
     // `volumes::requests` checks the owner.
@@ -231,8 +227,6 @@ pub fn restricted_in_job(job: &NewJob, release: &Release) -> Option<String> {
         artifacts: _,
         resources: _,
         args: _,
-        cmd: _,
-        entrypoint: _,
         env: _,
         tty: _,
         tty_columns: _,

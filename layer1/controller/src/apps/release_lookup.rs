@@ -46,8 +46,8 @@ pub(crate) fn has_console_image(app: &App) -> bool {
 
 /// What other apps get of a release with a console image.
 pub(crate) fn image_only(release: Release) -> Release {
-    let Release { id, app_id, artifacts, artifact, .. } = release;
-    Release { id, app_id, artifacts, artifact, ..Release::default() }
+    let Release { id, app_id, artifacts, .. } = release;
+    Release { id, app_id, artifacts, ..Release::default() }
 }
 
 /// Replaces a release number in the member `release` of a body with the release's ID.

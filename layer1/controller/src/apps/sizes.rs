@@ -114,14 +114,7 @@ pub(crate) fn job(caller: &Caller, job: &NewJob) -> Result<()> {
     Size::of_map(&job.env).check("env", VARIABLES, Size::default())?;
     Size::of_map(&job.meta).check("meta", META, Size::default())?;
     Size::of_list(&job.artifacts).check("artifacts", ARTIFACTS, Size::default())?;
-    arguments(job)
-}
-
-/// `flynn run` sends the command in both forms, because older controllers read only the second.
-pub fn arguments(job: &NewJob) -> Result<()> {
-    Size::of_list(&job.args).check("args", ARGUMENTS, Size::default())?;
-    let command = Vec::from_iter(job.entrypoint.iter().chain(&job.cmd));
-    Size::of_list(&command).check("cmd", ARGUMENTS, Size::default())
+    Size::of_list(&job.args).check("args", ARGUMENTS, Size::default())
 }
 
 pub(crate) fn artifact(caller: &Caller, artifact: &Artifact) -> Result<()> {

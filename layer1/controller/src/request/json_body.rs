@@ -21,7 +21,7 @@ pub(crate) struct JsonBody<T>(pub(crate) T);
 /// Keeps the behavior with which an endpoint was released, as an extension of its row. New endpoints need none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decoding {
-    /// Accepts the variations of [`check::object`]. A wrong JSON type is a `syntax_error`.
+    /// Reads the body with [`check::object`]. A wrong JSON type is a `syntax_error`.
     Lenient,
     /// Like `Lenient`, and a member that is null counts as absent.
     IgnoreNulls,

@@ -2,8 +2,10 @@
 
 pub(crate) mod body_limit;
 pub(crate) mod check;
+mod from_0_6;
 pub(crate) mod json_body;
 pub(crate) mod pages;
+pub(crate) mod removed_fields;
 
 pub(crate) use self::json_body::{Decoding, JsonBody};
 

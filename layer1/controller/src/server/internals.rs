@@ -259,10 +259,6 @@ pub mod service_namespace {
     pub use crate::apps::services::namespace::contains;
 }
 
-pub mod sizes {
-    pub use crate::apps::sizes::arguments;
-}
-
 pub mod ssh_key_format {
     pub use crate::identity::ssh_keys::format::{generate, parse, public_part};
 }

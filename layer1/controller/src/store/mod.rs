@@ -80,6 +80,7 @@ pub(crate) mod logs;
 pub(crate) mod maintenance;
 pub(crate) mod metrics;
 pub(crate) mod metrics_push;
+pub(crate) mod old_formats;
 pub(crate) mod operations;
 pub(crate) mod ownerships;
 pub(crate) mod previews;

@@ -258,7 +258,6 @@ fn from_row(row: &Row) -> Result<Release> {
         meta: RELEASE_META.json(row)?,
         processes: RELEASE_PROCESSES.json(row)?,
         created_at: rows::maybe_time(row, "created_at")?,
-        artifact: artifacts.first().cloned(),
         artifacts,
         number: row.try_get("number")?,
         author: rows::text(row, "author")?,

@@ -11,6 +11,7 @@ use super::alerts::{maybe_wall, wall};
 use super::change::Change;
 use super::encryption::columns::{RUN_COMMAND, RUN_OUTPUT, RUN_REQUEST};
 use super::encryption::keys::ActiveKey;
+use super::old_formats::StoredJob;
 use super::schedules::{resolve, time};
 use super::{Db, all, execute, exists, first, one, rows, scalar, uncached};
 use crate::error::Result;
@@ -151,7 +152,7 @@ pub(crate) async fn claim(db: &impl Db, lease: Duration) -> Result<Option<Claime
         Ok(Claimed {
             run: from_row(row)?,
             app: rows::parsed(row, "app_id")?,
-            request: RUN_REQUEST.json(row)?,
+            request: RUN_REQUEST.json::<StoredJob>(row)?.0,
             policy: rows::parsed(row, "policy")?,
             now: wall(row, "now")?,
             created_at: wall(row, "created_at")?,

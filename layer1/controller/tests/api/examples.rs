@@ -150,17 +150,8 @@ async fn artifacts_and_releases_are_stored_as_given() {
     );
     assert_eq!(ids.redact(&made.line()), want);
     let read = server.get(&format!("/releases/{}", made.field("id"))).await;
-    let with_artifact = made.body.replace(r#""number""#, &format!(r#""artifact":"{id}","number""#));
-    assert_eq!(read.body, with_artifact);
+    assert_eq!(read.body, made.body);
     assert_eq!(server.get("/apps/demo/releases").await.body, format!("[{}]", read.body));
-
-    let old = format!(
-        r#"{{"app_id":"{app}","processes":{{"p":{{"entrypoint":["e"],"cmd":["c"],"data":true}}}}}}"#
-    );
-    let want = format!(
-        r#"{{"p":{{"args":["e","c"],"volumes":[{{"path":"/data"}}],"resources":{RES},"cmd":["c"],"entrypoint":["e"]}}}}"#
-    );
-    assert_eq!(server.post("/releases", &old).await.json()["processes"].to_string(), want);
     server.stop().await;
 }
 

@@ -27,9 +27,9 @@ async fn options_survive_updates_by_older_clients_and_can_be_removed() {
     add(&server, "a.test", json!({})).await;
     let both = json!({ "redirect_to": "Bücher.test.", "strip_prefix": true });
     let path = path(&add(&server, "a.test/docs", both).await);
-    // The original's client knows no settings, and that of 0d0a3d3 sends the ones it knows.
-    for older in [json!({ "sticky": true }), json!({ "settings": { "hsts": 300 } })] {
-        let route = server.put(&path, &body("a.test/docs", &older)).await.json();
+    // An update keeps the members that it omits.
+    for partial in [json!({ "sticky": true }), json!({ "settings": { "hsts": 300 } })] {
+        let route = server.put(&path, &body("a.test/docs", &partial)).await.json();
         assert_eq!(route["redirect_to"], "xn--bcher-kva.test", "{route}");
         assert_eq!(route["strip_prefix"], true, "{route}");
     }

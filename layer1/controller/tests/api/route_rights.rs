@@ -219,19 +219,19 @@ async fn keys_and_digests_are_kept_but_not_returned() {
     let authority = kit_tls::Authority::generate("test", validity).unwrap();
     let pair = authority.issue(&["shop.example"], validity).unwrap();
     let user = BasicUser::new("ann", "secret", [7; 16]);
-    let secrets = json!({"tls_cert": pair.chain_pem(), "tls_key": pair.key_pem(), "settings": {"users": [user]}});
+    let secrets = json!({"certificate": {"cert": pair.chain_pem(), "key": pair.key_pem()}, "settings": {"users": [user]}});
     let added = post(&red, "shop", &with(site("shop", "shop.example"), &secrets)).await;
     let path = path_of("shop", &added);
     let before = server.get(&path).await.json();
     assert!(before["certificate"]["key"].as_str().unwrap().contains("PRIVATE KEY"), "{before}");
 
     let read = red.get(&path).await;
-    let mut of_original_client = read.json();
-    of_original_client.as_object_mut().unwrap().remove("settings");
+    let mut without_settings = read.json();
+    without_settings.as_object_mut().unwrap().remove("settings");
     for response in [
         red.put(&path, &read.body).await,
         red.put(&path, &added.body).await,
-        red.put(&path, &of_original_client.to_string()).await,
+        red.put(&path, &without_settings.to_string()).await,
         red.get("/routes").await,
         red.get("/apps/shop/routes").await,
         added,
@@ -337,8 +337,14 @@ async fn routes_have_limits_that_spare_existing_ones() {
     let names = vec!["a"; 17];
     for (more, want) in [
         (json!({"path": "/a".repeat(513)}), "at most 1024 bytes"),
-        (json!({"path": "/a", "tls_cert": "c".repeat(32_769), "tls_key": "k"}), "at most 32768"),
-        (json!({"path": "/a", "tls_cert": "c", "tls_key": "k".repeat(16_385)}), "at most 16384"),
+        (
+            json!({"path": "/a", "certificate": {"cert": "c".repeat(32_769), "key": "k"}}),
+            "at most 32768",
+        ),
+        (
+            json!({"path": "/a", "certificate": {"cert": "c", "key": "k".repeat(16_385)}}),
+            "at most 16384",
+        ),
         (json!({"type": "tcp", "upgrades": names}), "up to 16"),
     ] {
         let refused = post(&red, "shop", &with(root.clone(), &more)).await;

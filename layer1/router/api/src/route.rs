@@ -64,12 +64,6 @@ pub struct Route {
     /// HTTP: the certificate for TLS clients. Without one they get the cluster's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<Certificate>,
-    /// Deprecated form of `certificate.cert`, in requests and in responses to them.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub tls_cert: String,
-    /// Deprecated form of `certificate.key`, likewise.
-    #[serde(default, skip_serializing_if = "PrivateKeyPem::is_empty")]
-    pub tls_key: PrivateKeyPem,
     /// HTTP: whether a cookie binds clients to a backend.
     #[serde(default, skip_serializing_if = "is_false")]
     pub sticky: bool,
@@ -97,8 +91,6 @@ pub struct Route {
     pub settings: Option<HttpSettings>,
     /// HTTP: the domain that all requests are redirected to. An update without this member keeps the old value, and an
     /// empty one removes it.
-    ///
-    /// It is not part of `settings`, because older clients would drop it from there.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub redirect_to: Option<String>,
     /// HTTP: whether `path` is removed from the path of requests. An update without this member keeps the old value.
@@ -160,8 +152,6 @@ impl Route {
             updated_at: zero_time(),
             domain: String::new(),
             certificate: None,
-            tls_cert: String::new(),
-            tls_key: PrivateKeyPem::default(),
             sticky: false,
             path: String::new(),
             drain_backends: false,
@@ -321,12 +311,8 @@ impl Route {
         }
     }
 
-    /// The requested certificate, trimmed. The deprecated fields have precedence; an empty object counts as
-    /// none.
+    /// The requested certificate, trimmed. An empty object counts as none.
     pub fn wanted_certificate(&self) -> Option<Certificate> {
-        if !self.tls_cert.is_empty() || !self.tls_key.is_empty() {
-            return Some(Certificate::new(&self.tls_cert, self.tls_key.expose()));
-        }
         let given = self.certificate.as_ref().filter(|given| !given.is_empty())?;
         let pair = Certificate::new(&given.cert, given.key.expose());
         Some(Certificate { id: given.id.clone(), ..pair })
@@ -342,8 +328,6 @@ impl Route {
     pub fn without_certificate(&self) -> Self {
         let mut route = self.clone().without_page();
         route.certificate = None;
-        route.tls_cert = String::new();
-        route.tls_key = PrivateKeyPem::default();
         if let Some(settings) = &mut route.settings {
             settings.users.clear();
         }
@@ -352,7 +336,6 @@ impl Route {
 
     /// The route without its private key, password digests and maintenance page, as the users of its app see it.
     pub fn without_secrets(mut self) -> Self {
-        self.tls_key = PrivateKeyPem::default();
         if let Some(certificate) = &mut self.certificate {
             certificate.key = PrivateKeyPem::default();
         }
@@ -471,7 +454,7 @@ mod tests {
             r#"{"type":"http","id":"0f0e0d0c-1111-4222-8333-abcdefabcdef","parent_ref":"controller/apps/0f0e0d0c-1111-4222-8333-abcdefabcdee","service":"demo-web","leader":false,"created_at":"2026-11-21T04:45:00.123456Z","updated_at":"2026-11-21T04:45:00.12Z","domain":"www.example.com","sticky":true,"path":"/baz/","drain_backends":true}"#,
             r#"{"type":"tcp","id":"0f0e0d0c-1111-4222-8333-abcdefabcdef","parent_ref":"controller/apps/0f0e0d0c-1111-4222-8333-abcdefabcdee","service":"demo-tcp","port":3000,"leader":false,"created_at":"2026-11-21T04:45:00Z","updated_at":"2026-11-21T04:45:00Z"}"#,
             r#"{"type":"http","id":"0f0e0d0c-1111-4222-8333-abcdefabcdef","service":"s2","leader":false,"created_at":"2026-11-21T04:45:00Z","updated_at":"2026-11-21T04:45:01Z","domain":"c.example.com","certificate":{"id":"0f0e0d0c-1111-4222-8333-abcdefabcded","cert":"C","key":"K","created_at":"2026-11-21T04:45:00Z","updated_at":"2026-11-21T04:45:00Z"},"sticky":true,"path":"/","disable_keep_alives":true}"#,
-            r#"{"type":"http","service":"s","leader":false,"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z","domain":"c","certificate":{"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z"},"tls_cert":"C\n","tls_key":"K\n"}"#,
+            r#"{"type":"http","service":"s","leader":false,"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z","domain":"c","certificate":{"created_at":"0001-01-01T00:00:00Z","updated_at":"0001-01-01T00:00:00Z"}}"#,
         ] {
             let route: Route = serde_json::from_str(json).unwrap();
             assert_eq!(serde_json::to_string(&route).unwrap(), json);
@@ -556,16 +539,13 @@ mod tests {
     }
 
     #[test]
-    fn deprecated_fields_win_and_keys_stay_out_of_logs() {
+    fn an_empty_certificate_is_none_and_keys_stay_out_of_logs() {
         let mut route = Route::http("d", "s");
         assert_eq!(route.wanted_certificate(), None);
         route.certificate = Some(Certificate::new("", ""));
         assert_eq!(route.wanted_certificate(), None);
         route.certificate = Some(Certificate::new("A", "secret-a"));
         assert_eq!(route.wanted_certificate(), Some(Certificate::new("A", "secret-a")));
-        route.tls_cert = "B\n".to_owned();
-        route.tls_key = PrivateKeyPem::new(" secret-b\n");
-        assert_eq!(route.wanted_certificate(), Some(Certificate::new("B", "secret-b")));
         assert!(!format!("{route:?}").contains("secret"), "{route:?}");
         assert_eq!(route.without_certificate(), Route::http("d", "s"));
         let users = vec![crate::BasicUser::new("ann", "secret", [7; 16])];

@@ -188,7 +188,8 @@ impl Apps {
     }
 
     async fn create_release(&self, mut release: Release, password: &str) -> Result<ReleaseId> {
-        (release.id, release.created_at, release.artifact) = (None, None, None);
+        release.id = None;
+        release.created_at = None;
         release.env.insert(PASSWORD_VARIABLE.to_owned(), password.to_owned());
         let created = self.controller.create_release(&release).await.map_err(failed)?;
         created.id.ok_or_else(ApiError::unknown)

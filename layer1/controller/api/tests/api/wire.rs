@@ -32,7 +32,7 @@ fn documented_objects_keep_their_bytes() {
         r#"{"id":"<R>","type":"flynn","uri":"http://H/man.json","meta":{"blobstore":"true"},"manifest":{"_type":"x","rootfs":[{"layers":[]}]},"hashes":{"sha512":"aa"},"size":302,"layer_url_template":"http://blobstore.discoverd/layers/{id}.squashfs","created_at":"<t>"}"#,
     );
     keeps::<Release>(
-        r#"{"id":"<R>","app_id":"<A>","artifacts":["<R>"],"env":{"K":"v"},"meta":{"git":"true"},"processes":{"web":{"args":["/bin/web"],"ports":[{"port":0,"proto":"tcp"},{"port":80,"proto":"tcp","service":{"name":"s","create":true,"check":{"type":"http","interval":2000000000,"path":"/","status":403}}}],"volumes":[{"path":"/data","delete_on_stop":true}],"omni":true,"service":"demo-web","resurrect":true,"resources":{"cpu":{"request":null,"limit":1000}},"cmd":["c"],"entrypoint":["e"]}},"created_at":"<t>","artifact":"<R>"}"#,
+        r#"{"id":"<R>","app_id":"<A>","artifacts":["<R>"],"env":{"K":"v"},"meta":{"git":"true"},"processes":{"web":{"args":["/bin/web"],"ports":[{"port":0,"proto":"tcp"},{"port":80,"proto":"tcp","service":{"name":"s","create":true,"check":{"type":"http","interval":2000000000,"path":"/","status":403}}}],"volumes":[{"path":"/data","delete_on_stop":true}],"omni":true,"service":"demo-web","resurrect":true,"resources":{"cpu":{"request":null,"limit":1000}}}},"created_at":"<t>"}"#,
     );
     keeps::<Formation>(
         r#"{"app":"<A>","release":"<R>","processes":{"web":1,"worker":0},"tags":{"web":{}},"created_at":"<t>","updated_at":"<t>"}"#,

@@ -23,7 +23,7 @@ use crate::apps::{fields, quotas, release_authorization, release_lookup, sizes, 
 use crate::error::{Error, Result, optional};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::check;
+use crate::request::{check, removed_fields};
 use crate::state::Controller;
 use crate::state::hosts::Host;
 use crate::store;
@@ -270,6 +270,7 @@ fn missing_artifact(id: &ArtifactId) -> Error {
 pub(crate) fn read(body: Value) -> Result<NewJob> {
     let body = check::object(body)?;
     check::required(&body, "release")?;
+    removed_fields::job(&body)?;
     let partitions = check::names(Partition::ALL, Partition::as_str);
     check::one_of(&body, "partition", &partitions)?;
     let request: NewJob = check::read(body)?;

@@ -201,7 +201,7 @@ fn changed_settings(old: &ProcessType, new: &ProcessType) -> BTreeSet<String> {
     let keys = before.keys().chain(after.keys());
     let changed = keys.filter(|key| *key != "env" && before.get(*key) != after.get(*key));
     let words = |key: &String| match key.as_str() {
-        "args" | "cmd" | "entrypoint" => "command".to_owned(),
+        "args" => "command".to_owned(),
         "resources" => "limits".to_owned(),
         "ports" if is_check => "health check".to_owned(),
         other => other.replace('_', " "),

@@ -93,8 +93,7 @@ impl Edit {
         }
         super::port::follow(change.tx(), &app, &base, &mut release).await?;
         let id = store::apps::id(&app)?;
-        let artifact = release.artifacts.first().cloned();
-        let release = Release { id: None, app_id: Some(id.clone()), artifact, ..release };
+        let release = Release { id: None, app_id: Some(id.clone()), ..release };
         let release = super::create_in(change, caller, &id, release, author).await?;
         let deployment = deployments::start(change, caller, &app, &release, counts).await?;
         Ok(Edited { release, deployment })

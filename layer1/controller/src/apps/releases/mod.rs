@@ -22,9 +22,7 @@ pub(crate) mod variable_names;
 
 use axum::extract::Path;
 use axum::response::Response;
-use controller_api::{
-    App, EventType, ProcessType, Release, Role, VolumeReq, references, with_defaults, write_only,
-};
+use controller_api::{App, EventType, Release, Role, references, with_defaults, write_only};
 use futures_util::TryStreamExt as _;
 use kit_http::{Json, Query};
 use kit_ids::AppId;
@@ -40,13 +38,10 @@ use crate::apps::{protection, redact, services, variables, volumes};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::{check, pages};
+use crate::request::{check, pages, removed_fields};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::store::{self, desired};
-
-/// Where a process with the deprecated field `data` gets its volume.
-const DATA_PATH: &str = "/data";
 
 /// `POST /releases`
 pub(crate) async fn create(
@@ -55,7 +50,9 @@ pub(crate) async fn create(
     author: Author,
     Json(body): Json<Value>,
 ) -> Result<Json<Release>> {
-    let mut release: Release = check::read(check::object(body)?)?;
+    let body = check::object(body)?;
+    removed_fields::release(&body)?;
+    let mut release: Release = check::read(body)?;
     check_env(&release)?;
     let app = release.app_id.clone();
     let no_app = || Error::field("app_id", "must be the id of an app");
@@ -63,13 +60,6 @@ pub(crate) async fn create(
     if !caller.is_cluster_admin() {
         let found = caller.app(&controller.client().await?, app.as_str(), Role::Deployer).await;
         audit::set_app(&found.map_err(|error| error.if_not_found(no_app()))?);
-    }
-    if let Some(only) = release.artifact.as_ref().filter(|_| release.artifacts.is_empty()) {
-        release.artifacts = vec![only.clone()];
-    }
-    // Only `artifacts` is checked, but the response and the event repeat this field.
-    if !caller.is_cluster_admin() && release.artifact.is_some() {
-        release.artifact = release.artifacts.first().cloned();
     }
     volumes::size::check_capacity(&controller, &app, &release).await?;
     let mut client = controller.client().await?;
@@ -127,7 +117,10 @@ pub(crate) async fn create_described(
 async fn complete(change: &Change<'_>, app: &AppId, release: &mut Release) -> Result<()> {
     resolve_references(release)?;
     for (name, process) in &mut release.processes {
-        convert(name, process);
+        // Builds have defaults of their own: their memory limit depends on the host.
+        if name != "slugbuilder" {
+            process.resources = with_defaults(std::mem::take(&mut process.resources));
+        }
     }
     services::keep_names(change.tx(), app, release).await?;
     volumes::request_returning(change, app, release).await?;
@@ -335,20 +328,5 @@ pub(crate) fn check_env(release: &Release) -> Result<()> {
             format!("you can't create an env var with an empty key (tried to set \"\"={value:?})"),
         )),
         None => Ok(()),
-    }
-}
-
-/// Turns deprecated fields into their replacements and fills in default limits.
-fn convert(name: &str, process: &mut ProcessType) {
-    if process.args.is_empty() {
-        process.args = [process.entrypoint.clone(), process.cmd.clone()].concat();
-    }
-    if process.data && process.volumes.is_empty() {
-        process.volumes = vec![VolumeReq { path: DATA_PATH.to_owned(), ..VolumeReq::default() }];
-        process.data = false;
-    }
-    // Builds have defaults of their own: their memory limit depends on the host.
-    if name != "slugbuilder" {
-        process.resources = with_defaults(std::mem::take(&mut process.resources));
     }
 }

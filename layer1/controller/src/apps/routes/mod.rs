@@ -38,7 +38,7 @@ use crate::apps::{protection, site_access};
 use crate::error::{Error, Result};
 use crate::identity::audit;
 use crate::identity::auth::Caller;
-use crate::request::pages;
+use crate::request::{pages, removed_fields};
 use crate::state::Controller;
 use crate::store::change::{Change, Op};
 use crate::store::{self, rows};
@@ -81,6 +81,7 @@ pub(crate) async fn create(
 ) -> Result<Stored> {
     is_json(&headers)?;
     let app = store::apps::find_id(&controller.client().await?, &app).await?;
+    removed_fields::route(&body)?;
     let route = Route::from_create_body(&body).map_err(|error| body_error(&error))?;
     let route = Route { restricted: !caller.is_cluster_admin(), ..route };
     let stored = commit_new(&controller, Some(&caller), &app, route).await?;
@@ -112,6 +113,7 @@ pub(crate) async fn update(
     let mut client = controller.client().await?;
     let app = store::apps::find_id(&client, &app).await?;
     let (kind, id) = key(&kind, &id)?;
+    removed_fields::route(&body)?;
     let mut wanted =
         Route::from_update_body(&body, kind, id.clone()).map_err(|error| body_error(&error))?;
     let mut change = Change::begin(&mut client).await?;

@@ -23,7 +23,6 @@ pub(super) fn restore(caller: &Caller, wanted: &mut Route, stored: &Route) {
     });
     if is_unchanged {
         wanted.certificate = None;
-        wanted.tls_cert.clear();
     }
     let known = stored.settings.as_ref().map_or(&[][..], |settings| &settings.users);
     let users = wanted.settings.iter_mut().flat_map(|settings| &mut settings.users);

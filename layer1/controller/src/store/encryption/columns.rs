@@ -45,6 +45,7 @@ const RELEASE_META_FIELDS: &[Field] = &[
 const PROCESS_FIELDS: &[Field] = &[
     Field(&["*", "env"], Blank),
     Field(&["*", "args"], Nothing),
+    // Only stored releases of earlier versions have these two.
     Field(&["*", "cmd"], Nothing),
     Field(&["*", "entrypoint"], Nothing),
     // The options of a network file system can include its password.

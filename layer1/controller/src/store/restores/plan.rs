@@ -37,6 +37,7 @@ pub(crate) struct SavedApp {
     pub(crate) app: App,
     /// Its name in the project.
     pub(crate) service: Option<String>,
+    #[serde(default, deserialize_with = "crate::store::old_formats::planned_release")]
     pub(crate) release: Option<Release>,
     pub(crate) processes: ProcessCounts,
     pub(crate) tags: ProcessTags,

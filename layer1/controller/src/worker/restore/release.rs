@@ -53,8 +53,7 @@ impl Switch<'_> {
         if release == current && !self.original.is_recovery {
             return Ok(());
         }
-        let artifact = release.artifacts.first().cloned();
-        let release = Release { id: None, app_id: Some(id.clone()), artifact, ..release };
+        let release = Release { id: None, app_id: Some(id.clone()), ..release };
         let what = if saved.is_some() { "Restore" } else { "Restore data from" };
         let description = match self.origin().is_backup() {
             true => Some(format!("{what} the backup of {}", self.operation.report.from)),

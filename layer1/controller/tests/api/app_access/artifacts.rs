@@ -75,7 +75,6 @@ async fn the_artifacts_of_other_apps_are_hidden(world: &World) {
         for request in [
             (Method::GET, "/artifacts/ID", ""),
             (Method::POST, "/releases", &release(json!({"artifacts": [shop.artifact, "ID"]}))),
-            (Method::POST, "/releases", &release(json!({"artifact": "ID"}))),
             (Method::POST, "/apps/shop/jobs", &job),
         ] {
             assert_hidden(deployer, request, id).await;

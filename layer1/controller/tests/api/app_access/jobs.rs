@@ -134,7 +134,7 @@ async fn consoles_get_the_databases_image_without_its_variables(world: &World, h
     let postgres = system_app(&world.server, "postgres").await;
     assert_hidden(&world.viewer, (Method::GET, "/apps/ID/release", ""), "postgres").await;
     let expected = json!({
-        "id": postgres.release, "app_id": postgres.id, "artifacts": [postgres.artifact], "artifact": postgres.artifact,
+        "id": postgres.release, "app_id": postgres.id, "artifacts": [postgres.artifact],
     });
     assert_eq!(world.deployer.get("/apps/postgres/release").await.json(), expected);
     let console = json!({"release": postgres.release, "release_env": true, "args": ["psql"], "env": {"PGUSER": "own"}});

@@ -168,6 +168,33 @@ async fn an_upload_is_encrypted_and_deleted_whatever_becomes_of_it() {
 }
 
 #[tokio::test]
+async fn removed_fields_in_an_export_keep_their_meaning() {
+    kit_tls::install_provider();
+    let (world, _store) = start().await;
+    let day = std::time::Duration::from_secs(86_400);
+    let validity = kit_tls::Validity::starting(kit_clock::Wall::from_epoch(day * 1000), day);
+    let authority = kit_tls::Authority::generate("test", validity).unwrap();
+    let pair = authority.issue(&["shop.example"], validity).unwrap();
+    let mut export = Export::new();
+    export.documents["release.json"]["artifacts"] = json!([IMAGE.replace('-', "")]);
+    export.documents["release.json"]["processes"]["web"] =
+        json!({"entrypoint": ["serve"], "cmd": ["-v"], "data": true, "service": "old-web"});
+    export.documents["routes.json"] = json!([{
+        "type": "http", "service": "old-web", "domain": "shop.example",
+        "tls_cert": pair.chain_pem(), "tls_key": pair.key_pem(),
+    }]);
+
+    export.import(&world, "shop").await.unwrap();
+
+    let web = world.release("shop").await["processes"]["web"].take();
+    assert_eq!(web["args"], json!(["serve", "-v"]));
+    assert_eq!(web["volumes"][0]["path"], "/data");
+    let routes = world.api().app_routes("shop").await.unwrap();
+    let route = routes.into_iter().find(|route| route.domain == "shop.example").unwrap();
+    assert_eq!(route.certificate.unwrap().cert, pair.chain_pem().trim());
+}
+
+#[tokio::test]
 async fn an_export_passes_the_checks_of_the_single_endpoints() {
     let (world, store) = start().await;
     world.app("other").await;

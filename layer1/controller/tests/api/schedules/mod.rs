@@ -347,5 +347,14 @@ async fn runs_overlap_or_replace_each_other_only_on_request() {
     assert_eq!(test.finished(&run).await, "succeeded");
     test.server.turn_encryption_off().await;
     assert_eq!(test.count("runs WHERE request::text LIKE '%secret%'").await, 0);
+
+    // Earlier versions stored a request's `entrypoint` and `cmd`.
+    let run = test.server.post("/apps/demo/runs", &one_off.to_string()).await.field("id");
+    let job = test.started(&run).await;
+    let old_form = r#"(request - 'args') || '{"entrypoint": ["rake"], "cmd": ["seed"]}'"#;
+    test.server.sql(&format!("UPDATE runs SET request = {old_form} WHERE id = '{run}'")).await;
+    test.exit(&job, 1);
+    test.skip_retry_delay(&run, 2).await;
+    assert_eq!(test.started(&run).await.config.args, ["rake", "seed"]);
     test.stop().await;
 }

@@ -2,23 +2,8 @@
 
 use controller::internals::check_body::{object, read};
 use controller::internals::error::Error;
-use controller_api::{App, ResourceReq, ScaleRequest};
+use controller_api::{App, ResourceReq};
 use serde_json::json;
-
-const ID: &str = "0f0e0d0c-1111-4222-8333-abcdefabcdef";
-
-#[test]
-fn what_old_clients_write_is_read() {
-    let request = json!({
-        "app": "demo", "release": "typed", "id": ID.to_uppercase().replace('-', ""),
-        "new_processes": {"web": 2.0}, "created_at": "0001-01-01T00:00:00Z", "updated_at": "",
-        "of_tomorrow": [1],
-    });
-    let read: ScaleRequest = read(object(request).unwrap()).unwrap();
-    assert_eq!(read.id.as_ref().map(|id| id.as_str()), Some(ID));
-    assert_eq!((&read.app, &read.release, read.created_at), (&None, &None, None));
-    assert_eq!(read.wanted_processes().unwrap()["web"], 2);
-}
 
 #[test]
 fn raw_fields_are_unchanged() {

@@ -62,7 +62,7 @@ fn assert_classified<T: DeserializeOwned>(
 fn every_field_of_a_release_is_classified() {
     assert_classified(
         &json!({
-            "app_id": ID, "artifacts": [ID], "artifact": ID, "env": {"A": "1"}, "meta": {"git": "true"},
+            "app_id": ID, "artifacts": [ID], "env": {"A": "1"}, "meta": {"git": "true"},
             "processes": {"web": {}}, "created_at": TIME, "number": 1, "author": "a", "description": "a",
         }),
         &json!({"id": ID, "meta": {"flynn-system-plan": "a"}, "processes": {"web": {"omni": true}}}),
@@ -70,9 +70,9 @@ fn every_field_of_a_release_is_classified() {
     );
     assert_classified(
         &json!({
-            "args": ["a"], "cmd": ["a"], "entrypoint": ["a"], "env": {"A": "1"}, "ports": [{"port": 80}],
+            "args": ["a"], "env": {"A": "1"}, "ports": [{"port": 80}],
             "volumes": [{"path": "/a"}], "service": "a", "register": true, "resources": {"cpu": {"limit": 1}},
-            "stop_timeout": 1, "data": true, "linux_capabilities": ["CAP_CHOWN", "KILL"],
+            "stop_timeout": 1, "linux_capabilities": ["CAP_CHOWN", "KILL"],
         }),
         &json!({
             "omni": true, "resurrect": true, "host_network": true, "host_pid_namespace": true,
@@ -112,7 +112,7 @@ fn every_field_of_a_job_is_classified() {
     let release = serde_json::from_value(json!({ "processes": processes })).unwrap();
     assert_classified(
         &json!({
-            "release": ID, "release_env": true, "artifacts": [ID], "args": ["a"], "cmd": ["a"], "entrypoint": ["a"],
+            "release": ID, "release_env": true, "artifacts": [ID], "args": ["a"],
             "env": {"A": "1"}, "meta": {"a": "1"}, "tty": true, "tty_columns": 1, "tty_lines": 1, "disable_log": true,
             "resources": {"cpu": {"limit": 1}}, "data": true, "partition": "user", "mounts_from": "release",
             "user": "root", "time_limit": 1, "process_type": "mounting",

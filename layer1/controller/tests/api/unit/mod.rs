@@ -45,7 +45,6 @@ mod route_verdict;
 mod scheduled_job;
 mod schemas;
 mod service_namespace;
-mod sizes;
 mod ssh_key_format;
 mod stored_routes;
 mod team_slots;

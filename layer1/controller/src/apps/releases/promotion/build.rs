@@ -63,7 +63,6 @@ fn add_build(
     release: &mut Release,
 ) {
     release.artifacts.clone_from(&source.artifacts);
-    release.artifact = source.artifacts.first().cloned();
     let is_of_build = |key: &str| BUILD_META.contains(&key.split('.').next().unwrap_or(key));
     release.meta.retain(|key, _| !is_of_build(key));
     release.meta.extend(source.meta.clone().into_iter().filter(|(key, _)| is_of_build(key)));

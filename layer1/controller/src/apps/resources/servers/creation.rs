@@ -151,8 +151,7 @@ async fn make_current(
     description: &str,
 ) -> Result<App> {
     let (id, caller) = (store::apps::id(app)?, Caller::platform());
-    let artifact = release.artifacts.first().cloned();
-    let release = Release { app_id: Some(id.clone()), artifact, ..release };
+    let release = Release { app_id: Some(id.clone()), ..release };
     let (author, description) = (Author::default(), Some(description.to_owned()));
     let created = releases::create_described(change, &caller, &id, release, &author, description);
     let release = Box::pin(created).await?;

@@ -27,9 +27,9 @@ use crate::integrations::compose;
 use crate::observability::drains;
 use crate::request::{check, json_body};
 use crate::state::Controller;
-use crate::store;
 use crate::store::restores::plan::{self, Database, Plan, SavedApp};
 use crate::store::restores::upload::{Upload, UploadedFile};
+use crate::store::{self, old_formats};
 use crate::worker::restore::switch::own_meta;
 use crate::worker::runner::truncated;
 
@@ -87,9 +87,10 @@ impl Archive {
         Ok(read.remove(name).flatten())
     }
 
-    /// A document in one of the forms that the original's endpoints accept.
+    /// A document that the original's exports have too.
     fn take_object(&mut self, name: &str) -> Result<Option<check::Body>> {
-        self.documents.remove(name).map(check::object).transpose().map_err(invalid(name))
+        let document = self.documents.remove(name).map(old_formats::convert_ids_and_times);
+        document.map(check::object).transpose().map_err(invalid(name))
     }
 
     fn take_file(&mut self, name: &str) -> Result<(u64, usize)> {
@@ -155,6 +156,9 @@ impl<'a> Reader<'a> {
                 let volumes = archive.take::<Vec<SavedVolume>>(SavedVolume::LIST)?;
                 let volumes = volumes.filter(|_| !import.no_volumes).unwrap_or_default();
                 reader.read_volumes(&mut archive, &saved, volumes)?;
+            }
+            if let Some(routes) = archive.documents.get_mut(export::ROUTES) {
+                old_formats::convert_routes(routes);
             }
             let exported: Vec<_> = archive.take(export::ROUTES)?.unwrap_or_default();
             let settings = exported.len() + saved.schedules.len() + saved.policies.len();
@@ -350,7 +354,8 @@ impl<'a> Reader<'a> {
 
     /// The switch repeats these checks with all others. They come first because its work grows with the release's size.
     async fn read_release(&mut self, archive: &mut Archive, saved: &mut SavedApp) -> Result<()> {
-        let Some(body) = archive.take_object(export::RELEASE)? else { return Ok(()) };
+        let Some(mut body) = archive.take_object(export::RELEASE)? else { return Ok(()) };
+        old_formats::convert_release(&mut body);
         let old: Release = check::read(body).map_err(invalid(export::RELEASE))?;
         let Release { artifacts, env, meta, processes, created_at, .. } = old;
         let mut release = Release { artifacts, env, meta, processes, ..Release::default() };
@@ -405,6 +410,7 @@ impl<'a> Reader<'a> {
     async fn read_images(&mut self, archive: &mut Archive, release: &mut Release) -> Result<()> {
         let mut known = BTreeMap::new();
         for document in archive.take::<Vec<Value>>(export::ARTIFACTS)?.unwrap_or_default() {
+            let document = old_formats::convert_ids_and_times(document);
             let artifact = check::object(document).and_then(check::read::<Artifact>);
             let artifact = artifact.map_err(invalid(export::ARTIFACTS))?;
             known.extend(

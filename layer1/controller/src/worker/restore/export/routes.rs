@@ -43,8 +43,6 @@ pub(super) fn add(
             route.path.push('/');
         }
         route.certificate = route.wanted_certificate();
-        route.tls_cert.clear();
-        route.tls_key = Default::default();
         let keyless = route.certificate.take_if(|it| it.key.is_empty());
         // A certificate that the cluster requests again by itself is no loss.
         if keyless.is_some() && route.managed_certificate.is_none() && how.keeps_domains {
