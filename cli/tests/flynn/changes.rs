@@ -8,7 +8,7 @@ use crate::invocation::TestUser;
 
 const CONFLICT: &str =
     r#"{"code":"conflict","message":"another release is current","retry":false}"#;
-const BUSY: &str = r#"{"code":"validation_error","message":"Cannot create deploy, there is already one in progress for this app.","retry":false}"#;
+const BUSY: &str = r#"{"code":"validation_error","message":"Cannot create deploy, there is already one in progress for this app.","detail":{"reason":"deploy_in_progress"},"retry":false}"#;
 
 /// The refusals are scripted, because another deployment would have to start between two requests of the command.
 #[tokio::test]

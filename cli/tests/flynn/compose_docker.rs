@@ -217,7 +217,7 @@ async fn exec_cp_and_logs_address_the_services_app() {
     let proxy = Controller::in_front_of(&setup.cluster).await;
     setup.user = TestUser::at(&proxy.url, fixture::KEY);
     setup.export("SHELL_VALUE", "2");
-    let exec = "POST /apps/shop-store/jobs/web/exec-as";
+    let exec = "POST /apps/shop-store/jobs/web/exec";
     proxy.answer_status(exec, 404, "");
     let words = "compose -p shop exec -u www -w /srv -e A=1 -e SHELL_VALUE store id -u";
     setup.fails(words, "hint: update the cluster").await;

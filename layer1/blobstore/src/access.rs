@@ -64,9 +64,9 @@ fn is_cache(name: &str, app: &AppId) -> bool {
     name.strip_prefix('/').and_then(|name| name.strip_suffix("-cache.tgz")) == Some(app.as_str())
 }
 
-/// A copy or an append could show a build files that it may not read.
+/// A copy could show a build files that it may not read.
 fn reads_other_files(headers: &HeaderMap) -> bool {
-    headers.contains_key("blobstore-copy-from") || headers.contains_key("blobstore-offset")
+    headers.contains_key("blobstore-copy-from")
 }
 
 #[cfg(test)]
@@ -139,7 +139,6 @@ mod tests {
             (Method::PUT, &layer, None, [false, true, true]),
             (Method::PUT, &manifest, None, [false, true, true]),
             (Method::PUT, &layer, Some("blobstore-copy-from"), [false, false, true]),
-            (Method::PUT, &layer, Some("blobstore-offset"), [false, false, true]),
             (Method::PUT, "/slugs/layers/x.squashfs", None, [false, false, true]),
             (Method::PUT, &format!("/{OTHER}"), None, [false, false, true]),
             (Method::DELETE, &layer, None, [false, false, true]),

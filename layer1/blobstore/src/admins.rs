@@ -10,7 +10,7 @@ use crate::server::Error;
 
 /// The router always sets this header. The controller refuses the component key in a request that has it.
 pub(crate) const FROM_OUTSIDE: HeaderName = HeaderName::from_static("x-forwarded-for");
-/// Only cluster admins can see system apps. Controllers of earlier versions have this path too.
+/// Only cluster admins can see system apps.
 const ADMINS_ONLY: &str = "/apps/controller";
 const TIMEOUT: Duration = Duration::from_secs(10);
 

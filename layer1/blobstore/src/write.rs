@@ -1,4 +1,4 @@
-//! PUT and DELETE: whole files, appends and copies, conditional on the present file with `If-Match` or
+//! PUT and DELETE: whole files and copies, conditional on the present file with `If-Match` or
 //! `If-None-Match: *`.
 
 use std::time::Duration;
@@ -27,8 +27,6 @@ const QUOTA_FILES: u64 = 2;
 /// How a PUT makes the new contents.
 enum UploadMode {
     Replace,
-    /// The present contents, then the body.
-    Append(File),
     Copy(File),
 }
 
@@ -40,12 +38,12 @@ pub(crate) async fn put(
     body: Body,
     build: Option<BuildScope>,
 ) -> Result<Response, Error> {
-    let mode = mode(store, headers, name).await?;
+    let mode = mode(store, headers).await?;
     let seen = seen(store, headers, name).await?;
     let given = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let content_type = match &mode {
         UploadMode::Replace => given.to_owned(),
-        UploadMode::Append(file) | UploadMode::Copy(file) => file.content_type.clone(),
+        UploadMode::Copy(file) => file.content_type.clone(),
     };
     let mut upload = Upload::new(store.contents.create(store.backend, name).await?, store.max_size);
     let stored =
@@ -61,7 +59,6 @@ pub(crate) async fn put(
     let expected = match (&seen, &mode) {
         (Some(seen), _) => *seen,
         (None, UploadMode::Replace) => Expected::Anything,
-        (None, UploadMode::Append(file)) => Expected::File(file.id),
         (None, UploadMode::Copy(_)) => Expected::Absent,
     };
     let refused = if seen.is_some() { Error::Changed } else { Error::Conflict };
@@ -128,22 +125,10 @@ pub(crate) async fn delete_directory(store: &Store, dir: &str) -> Result<Respons
     Ok(StatusCode::OK.into_response())
 }
 
-async fn mode(store: &Store, headers: &HeaderMap, name: &str) -> Result<UploadMode, Error> {
-    let text = |key: &str| headers.get(key).map(|value| value.to_str().unwrap_or_default());
-    if let Some(source) = text("Blobstore-Copy-From") {
-        let file = catalogue::find(&store.pool, source).await?.ok_or(Error::NotFound)?;
-        return Ok(UploadMode::Copy(file));
-    }
-    let offset: i64 = match text("Blobstore-Offset") {
-        None => 0,
-        Some(offset) => offset.trim().parse().map_err(|_| Error::BadRequest)?,
-    };
-    if offset <= 0 {
-        return Ok(UploadMode::Replace);
-    }
-    let file = catalogue::find(&store.pool, name).await?.ok_or(Error::Conflict)?;
-    let fits = u64::try_from(offset).is_ok_and(|offset| offset == file.size);
-    if fits { Ok(UploadMode::Append(file)) } else { Err(Error::Conflict) }
+async fn mode(store: &Store, headers: &HeaderMap) -> Result<UploadMode, Error> {
+    let Some(source) = headers.get("Blobstore-Copy-From") else { return Ok(UploadMode::Replace) };
+    let file = catalogue::find(&store.pool, source.to_str().unwrap_or_default()).await?;
+    file.map(UploadMode::Copy).ok_or(Error::NotFound)
 }
 
 async fn fill(
@@ -153,14 +138,13 @@ async fn fill(
     body: Body,
     build: Option<&ArtifactId>,
 ) -> Result<(), Error> {
-    if let UploadMode::Append(file) | UploadMode::Copy(file) = mode {
+    if let UploadMode::Copy(file) = mode {
         let bytes = store.contents.read(file, 0, file.size);
         let mut bytes = std::pin::pin!(bytes);
         while let Some(piece) = bytes.next().await {
             upload.write(piece?).await?;
         }
-    }
-    if !matches!(mode, UploadMode::Copy(_)) {
+    } else {
         let mut body = body.into_data_stream();
         let mut charged = 0;
         while let Some(piece) = body.next().await {

@@ -1,4 +1,4 @@
-//! Exchanges as clients of the original blobstore know them, on both backends, and error cases.
+//! Requests and responses on both backends, and error cases.
 #![expect(clippy::unwrap_used, reason = "a step that fails fails the test")]
 
 mod buckets;
@@ -159,13 +159,11 @@ async fn captured_exchanges(store: &Store) {
     assert_eq!(body.len(), length);
     assert!(String::from_utf8_lossy(&body).contains("Content-Range: bytes 2-2/3\r\n\r\no\r\n--"));
 
-    let appended = [("blobstore-offset", "3")];
-    assert_eq!(store.status(put("/a/b.txt", &appended, "bar")).await, 200);
+    let text = [("content-type", "text/plain")];
+    assert_eq!(store.status(put("/a/b.txt", &text, "foobar")).await, 200);
     assert_eq!(store.body("/a/b.txt").await, "foobar");
     assert_eq!(store.head("/a/b.txt", "etag").await, FOOBAR_TAG);
     assert_eq!(store.head("/a/b.txt", "content-type").await, "text/plain");
-    assert_eq!(store.status(put("/a/b.txt", &appended, "bar")).await, 409);
-    assert_eq!(store.body("/a/b.txt").await, "foobar");
 
     let copy = [("blobstore-copy-from", "/a/b.txt")];
     assert_eq!(store.status(put("/a/c.txt", &copy, "")).await, 200);

@@ -9,7 +9,7 @@ use controller_api::{
 use kit_diagnostics::{CRASH_LINES, crash_excerpt, with_causes};
 use kit_http::{ClientError, Request};
 use kit_ids::{DeploymentId, JobId, ReleaseId};
-use registry_api::build::{OLD_CONTROLLER, kept_hint};
+use registry_api::build::kept_hint;
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -47,9 +47,6 @@ pub(crate) async fn deploy(
         match controller.deploy_build(id, &request).await {
             Ok(started) => break started,
             Err(error) if error.is_deploy_in_progress() => {}
-            Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
-                return Err(DeployError::Failed(OLD_CONTROLLER.to_owned()));
-            }
             Err(error) if error.api().is_some() => {
                 return Err(DeployError::Failed(with_causes(&error)));
             }

@@ -73,11 +73,15 @@ async fn heartbeats_do_not_change_the_index_and_updates_do() {
         server.client.put_instance("web", &instance).await.unwrap();
     }
     assert_eq!(server.ask("GET", "/ping", "").await.index(), before);
-    let changed = instance.with_meta("k", "v");
+    let changed = instance.clone().with_meta("k", "v");
     server.client.put_instance("web", &changed).await.unwrap();
     let listed = server.client.instances("web").await.unwrap();
     assert!(listed[0].same_registration(&changed));
     assert!(listed[0].index <= before, "the first registration counts");
+
+    server.client.put_instance("web", &instance).await.unwrap();
+    let listed = server.client.instances("web").await.unwrap();
+    assert!(!listed[0].meta.contains_key("k"), "a registration replaces all metadata");
     server.stop().await;
 }
 

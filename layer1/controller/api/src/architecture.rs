@@ -45,7 +45,7 @@ impl ArchitectureMismatch {
     }
 }
 
-/// Responses omit amd64, which is also what an older controller runs.
+/// Responses omit amd64.
 pub(crate) fn is_default(architecture: &Architecture) -> bool {
     *architecture == Architecture::default()
 }

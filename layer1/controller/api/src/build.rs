@@ -130,7 +130,7 @@ pub struct Build {
 }
 
 impl Build {
-    /// The source of a build of a pushed commit. Its kind is `git`, because older clients know no other.
+    /// The source of a build of a pushed commit. Its kind is `git`.
     pub const PUSHED: &str = "git push";
 
     pub fn is_of_push(&self) -> bool {

@@ -129,7 +129,7 @@ pub struct Cancellation {
 }
 
 impl Cancellation {
-    /// The error with which the deployment fails, and which older clients print.
+    /// The error with which the deployment fails.
     pub fn error(&self) -> String {
         let Self { author, replacement, change } = self;
         let subject = match change.as_str() {

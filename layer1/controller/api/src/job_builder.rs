@@ -255,9 +255,8 @@ impl<'a> JobBuilder<'a> {
     ) -> Result<(), BuildJobError> {
         let mut overrides = self.overrides(&request.process_type)?;
         let process = overrides.process;
-        let command = args_or_default(&request.args, &Entrypoint::default());
-        if !command.is_empty() {
-            overrides.settings.command = Some(command);
+        if !request.args.is_empty() {
+            overrides.settings.command = Some(request.args.clone());
         }
         if !request.user.is_empty() {
             overrides.settings.user.clone_from(&request.user);

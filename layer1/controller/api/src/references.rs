@@ -1,7 +1,7 @@
 //! Variables that refer to others.
 //!
 //! A reference is a template such as `jdbc:postgresql://${PGHOST}/${PGDATABASE}`. The variable holds the resolved
-//! value, so jobs and older components need not know about references. The template is in the release's metadata, which
+//! value, so jobs and components need not know about references. The template is in the release's metadata, which
 //! every client copies to the next release, and the controller resolves it again whenever it creates a release.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
 //! The time for which a job may fail its health check before it is restarted.
 //!
-//! It has its own key in the release's metadata, which older clients and controllers keep although they do not know it.
+//! It has its own key in the release's metadata.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Whether a job that exits by itself is replaced. If it is not, its process type's count is reduced.
 //!
-//! The setting has its own key in the release's metadata, which older clients and controllers keep.
+//! The setting has its own key in the release's metadata.
 
 use kit_oci::ImageFacts;
 

@@ -1,6 +1,6 @@
 //! Settings of a process type that override those of the image, with Docker's rules.
 //!
-//! They are in the release's metadata, so that older clients keep them, and they are combined with the image only when
+//! They are in the release's metadata, and they are combined with the image only when
 //! a job starts, so that they apply to later images too.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! How the wire treats absence: the habits every type of this crate shares. Not a place for types.
 //!
-//! Clients written against the original server leave out what is empty, and send `null` or `""` where
+//! Clients and stored data leave out what is empty, and have `null` or `""` where
 //! a field has no value; both read as "nothing" here. Objects we write leave out what the
 //! specification marks as omitted when empty.
 

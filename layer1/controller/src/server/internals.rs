@@ -110,7 +110,7 @@ pub mod columns {
 }
 
 pub mod database_servers {
-    pub use crate::apps::databases::servers::{META_JOB, legacy_position, persistent_id, servers};
+    pub use crate::apps::databases::servers::{META_JOB, persistent_id, servers};
 }
 
 pub mod deployment_messages {

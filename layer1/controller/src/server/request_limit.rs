@@ -81,7 +81,7 @@ impl RequestLimit {
             _ if route.starts_with(WEBHOOKS) => Some((&self.webhooks, address())),
             Identity::Anonymous => Some((&self.anonymous, address())),
             Identity::Component(_) => None,
-            // The components of earlier versions use the cluster key.
+            // Only requests from outside the cluster count.
             Identity::ClusterKey => {
                 request.headers().contains_key(FROM_ROUTER).then(|| (pool, caller.name()))
             }

@@ -15,7 +15,7 @@ use crate::support::{DEADLINE, KEY, client, config, send, serve};
 
 /// A discoverd that knows a chain of two: the primary, whose API notes what it is asked, and a sync that is off.
 async fn start_discoverd(tasks: &Tasks, asked: Arc<Mutex<Vec<Value>>>) -> discoverd_api::Client {
-    let status = json!({"peer": {}, "database": {"read_write": true, "xlog": "0/17BB660"}});
+    let status = json!({"peer": {}, "database": {"read_write": true, "xlog": "0/17BB660", "position": 24_884_832}});
     let api = Router::new()
         .route("/status", get(async move || Json(status)))
         .route("/alone", post(async || ApiError::conflict("the cluster has other peers")))

@@ -129,7 +129,7 @@ async fn claim(
 ) -> Option<PushClaim> {
     let reason = match timeout(REQUEST_TIMEOUT, client.record_push(app, push)).await {
         Ok(Ok(claim)) => return claim,
-        // Either the controller is older, or the receiver reports the missing app.
+        // The receiver reports the missing app.
         Ok(Err(error)) if error.is_not_found() => return None,
         Ok(Err(error)) => kit_diagnostics::with_causes(&error),
         Err(_) => "the controller did not respond".to_owned(),

@@ -113,8 +113,6 @@ pub(crate) enum ReceiveError {
     AppJson(#[from] slug::AppJsonError),
     #[error("app.json: {0}")]
     Setting(String),
-    #[error("{}", registry_api::build::OLD_CONTROLLER)]
-    OldController,
     #[error("cannot create the add-on {addon} of app.json: {reason}")]
     Addon { addon: &'static str, reason: String },
     #[error("cannot read app.json")]

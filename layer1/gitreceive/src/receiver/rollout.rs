@@ -160,9 +160,6 @@ impl Steps<'_> {
                     let replacement = (step != BuildStep::Keep).then_some(Replacement::Change);
                     wait_for_others(context, replacement, self.deadline, terminal).await?;
                 }
-                Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
-                    return Err(ReceiveError::OldController);
-                }
                 Err(error) if step == BuildStep::Create => {
                     return Err(super::failure::from_creation(error));
                 }

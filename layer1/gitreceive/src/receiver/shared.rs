@@ -203,7 +203,7 @@ async fn install(
     };
     let connection = platform.run_job_attached(app.as_str(), &job).await;
     let (reader, mut writer) = tokio::io::split(connection.map_err(BuildError::Start)?);
-    // An older builder would wait for a source archive. If the connection is lost, `listen` reports it.
+    // The job has no input. If the connection is lost, `listen` reports it.
     drop(send(&mut writer, &ClientFrame::Stdin(Bytes::new())).await);
     let exit = listen(reader, terminal).await;
     terminal.end_line().await;

@@ -77,7 +77,7 @@ async fn canceling_its_build_stops_a_push() {
 async fn a_push_is_deployed_although_the_controller_adds_no_build() {
     let (world, work) = World::with_repository().await;
     let state = || world.controller.state();
-    // An older controller does not have the endpoint.
+    // A missing app is reported by the receiver, and needs no warning.
     for (status, warns) in [(StatusCode::NOT_FOUND, false), (StatusCode::CONFLICT, true)] {
         state().records.refusal = Some(status);
         work.commit(status.as_str()).await;

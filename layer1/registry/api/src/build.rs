@@ -27,8 +27,6 @@ const META_OF_PROCFILE: &str = "git.process_types";
 /// Metadata that describes the commit of one build. Not every kind of source has all of it.
 const META_OF_COMMIT: [&str; 5] =
     ["git.commit", "git.author", "git.message", "git.subject", META_GIT_URL];
-/// The error of a component whose controller does not deploy builds.
-pub const OLD_CONTROLLER: &str = "the controller is older than this component: finish the cluster's update with `flynn-host update`, then push again";
 
 type Commands = BTreeMap<String, Vec<String>>;
 

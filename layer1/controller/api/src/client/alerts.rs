@@ -20,7 +20,7 @@ impl Client {
         self.http.get_json(&below(app, &[CHANNELS])).await
     }
 
-    /// The channels of the cluster and of every app. An older controller returns only the former.
+    /// The channels of the cluster and of every app.
     pub async fn all_alert_channels(&self) -> Result<Vec<AlertChannel>, ClientError> {
         self.http.get_json("/alert-channels?with_apps=true").await
     }

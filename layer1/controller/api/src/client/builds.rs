@@ -114,13 +114,13 @@ impl Client {
         self.http.call(Request::new(Method::POST, &path(&["apps", app, "deploy-key"]))).await
     }
 
-    /// For gitreceive: waits some seconds for a build in the queue. An older controller has only one queue.
+    /// For gitreceive: waits some seconds for a build in the queue.
     pub async fn claim_build_from(&self, queue: BuildQueue) -> Result<Option<BuildClaim>> {
         let request = Request::new(Method::POST, &format!("/build-claims?queue={queue}"));
         self.http.call(request.timeout(CLAIM_TIMEOUT)).await
     }
 
-    /// For gitreceive: a build of a team that has no running one in the queue. An older controller returns any build.
+    /// For gitreceive: a build of a team that has no running one in the queue.
     pub async fn claim_reserved_build(&self, queue: BuildQueue) -> Result<Option<BuildClaim>> {
         let url = format!("/build-claims?queue={queue}&reserved=true");
         self.http.call(Request::new(Method::POST, &url).timeout(CLAIM_TIMEOUT)).await

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use kit_http::{ApiError, ClientError, ErrorCode};
+use kit_http::{ApiError, ClientError};
 use kit_ids::{DeploymentId, ReleaseId};
 use serde::Serialize;
 use tokio::time::Instant;
@@ -19,9 +19,6 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Older controllers send no reason code, only this message of the original.
-const IN_PROGRESS: &str = "Cannot create deploy";
 
 /// The body of a deployment's request.
 #[derive(Serialize)]
@@ -41,10 +38,7 @@ pub trait DeployRefusal {
 
 impl DeployRefusal for ApiError {
     fn is_deploy_in_progress(&self) -> bool {
-        self.reason().map_or_else(
-            || self.code == ErrorCode::Validation && self.message.starts_with(IN_PROGRESS),
-            |reason| reason == crate::REASON_DEPLOY_IN_PROGRESS,
-        )
+        self.reason() == Some(crate::REASON_DEPLOY_IN_PROGRESS)
     }
 }
 

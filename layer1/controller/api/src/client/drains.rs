@@ -29,7 +29,7 @@ impl Client {
         self.http.call(Request::new(Method::DELETE, &(drains_path(app) + &path(&[id])))).await
     }
 
-    /// The drains of the cluster and of every app. An older controller returns only the former.
+    /// The drains of the cluster and of every app.
     pub async fn all_drains(&self) -> Result<Vec<Drain>> {
         self.http.get_json("/drains?with_apps=true").await
     }

@@ -19,10 +19,7 @@ impl Client {
         job: &str,
         exec: &NewExec,
     ) -> Result<Upgraded, ClientError> {
-        // Controllers up to 0.5.0 would ignore these fields, and have no `exec-as`.
-        let is_plain = exec.user.is_empty() && exec.working_dir.is_empty();
-        let endpoint = if is_plain { "exec" } else { "exec-as" };
-        self.enter_job(&["apps", app, "jobs", job, endpoint], exec).await
+        self.enter_job(&["apps", app, "jobs", job, "exec"], exec).await
     }
 
     /// Copies files from or to a job, over a connection like that of [`exec`](Self::exec). The copy is complete

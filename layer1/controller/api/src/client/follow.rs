@@ -19,7 +19,7 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 /// How long the controller may be unavailable, as during its restart or a failover of its database.
 const MAX_OUTAGE: Duration = Duration::from_secs(300);
 
-/// A form of an operation. Each is polled at its own endpoint, because older controllers lack [`AnyOperation`].
+/// A form of an operation. Each is polled at its own endpoint.
 pub trait Followed: DeserializeOwned + PartialEq {
     fn id(&self) -> &OperationId;
     fn path(&self) -> String;

@@ -6,12 +6,9 @@ use super::Client;
 use crate::Hold;
 
 impl Client {
-    /// A controller of an earlier version is never held.
+    /// Whether the cluster is held after a restore.
     pub async fn hold(&self) -> Result<Hold, ClientError> {
-        match self.http.get_json("/hold").await {
-            Err(error) if error.is_not_found() => Ok(Hold::default()),
-            result => result,
-        }
+        self.http.get_json("/hold").await
     }
 
     /// Starts the apps and everything else that the hold has stopped. Fails if the cluster is not held.

@@ -1,7 +1,6 @@
 //! The typed client of the controller, with one method per API endpoint.
 //!
-//! Apps and providers are identified by ID or name. Retryable errors are retried for ten seconds,
-//! as in the original client.
+//! Apps and providers are identified by ID or name. Retryable errors are retried for ten seconds.
 
 mod accounts;
 mod alerts;

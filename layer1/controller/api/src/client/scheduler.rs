@@ -1,4 +1,4 @@
-//! Requests of schedulers. Controllers up to 0.5.0 respond with status 404.
+//! The requests that only schedulers send.
 
 use kit_http::{ClientError, Request};
 

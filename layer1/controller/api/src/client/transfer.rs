@@ -1,4 +1,4 @@
-//! Requests for database consoles, exports and imports. Older controllers respond to all of them with 404.
+//! Requests for database consoles, exports and imports.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};

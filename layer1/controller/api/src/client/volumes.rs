@@ -9,7 +9,7 @@ use crate::{
 };
 
 impl Client {
-    /// The app's volumes that belong in a backup or export. Older controllers respond with 404.
+    /// The app's volumes that belong in a backup or export.
     pub async fn persistent_volumes(&self, app: &str) -> Result<Vec<Volume>, ClientError> {
         self.http.get_json(&path(&["apps", app, "volumes", "persistent"])).await
     }
@@ -87,7 +87,7 @@ impl Client {
         self.http.call(Request::new(http::Method::POST, &url)).await
     }
 
-    /// The volumes of deleted apps that the caller can give to this app. Older controllers respond with 404.
+    /// The volumes of deleted apps that the caller can give to this app.
     pub async fn orphaned_volumes(&self, app: &str) -> Result<Vec<OrphanedVolume>, ClientError> {
         self.http.get_json(&path(&["apps", app, "volumes", "orphaned"])).await
     }
@@ -164,7 +164,7 @@ impl Client {
         self.http.call(Request::new(http::Method::POST, &url).json(request)?).await
     }
 
-    /// The moves of the volumes that the app's jobs may use, the newest first. Older controllers respond with 404.
+    /// The moves of the volumes that the app's jobs may use, the newest first.
     pub async fn volume_moves(&self, app: &str) -> Result<Vec<VolumeMove>, ClientError> {
         self.http.get_json(&path(&["apps", app, "volume-moves"])).await
     }

@@ -63,10 +63,7 @@ impl Chain {
     /// Queries all servers concurrently.
     pub(super) async fn describe(self) -> DatabaseCluster {
         let statuses = join_all(self.servers.iter().map(Server::status)).await;
-        let position = |status: Option<&Status>| {
-            let database = &status?.database;
-            database.position.or_else(|| legacy_position(&database.xlog))
-        };
+        let position = |status: Option<&Status>| status?.database.position;
         let newest = statuses.first().and_then(|status| position(status.as_ref()));
         let servers = self.servers.into_iter().zip(&statuses).map(|(server, status)| {
             let own = position(status.as_ref());
@@ -178,11 +175,4 @@ impl Server {
             problem,
         }
     }
-}
-
-/// Older drivers report only a text such as `0/17BB660`.
-pub fn legacy_position(text: &str) -> Option<u64> {
-    let (high, low) = text.split_once('/')?;
-    let part = |text| u32::from_str_radix(text, 16).map(u64::from).ok();
-    Some((part(high)? << 32) | part(low)?)
 }

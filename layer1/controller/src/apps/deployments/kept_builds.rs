@@ -8,7 +8,7 @@ use crate::store;
 use crate::store::change::{Change, Op};
 use crate::store::kept_builds::KeptBuild;
 
-/// Keeps the first build of an app that a promotion or an older client deploys. Its base is unknown, so all of the
+/// Keeps the first build of an app that a promotion or an API client deploys. Its base is unknown, so all of the
 /// current configuration takes precedence.
 pub(super) async fn keep_first(
     change: &Change<'_>,

@@ -237,7 +237,7 @@ pub(crate) async fn deploy<T: PartialEq>(
     Ok(Json(ReleaseChange { release, number, description, deployment, warnings, unchanged }))
 }
 
-/// The current release with a finished deployment, for which older clients do not wait.
+/// The current release with a finished deployment, for which clients need not wait.
 fn skip(Edit { app, base, .. }: Edit) -> Edited {
     let release = Release { description: "No changes".to_owned(), ..base };
     crate::identity::audit::note("description", &release.description);

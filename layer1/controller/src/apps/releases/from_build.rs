@@ -139,7 +139,7 @@ async fn perform(
     Ok(planned)
 }
 
-/// A project app runs nothing. An older gitreceive does not know that, and would deploy its repository to it.
+/// A project app runs nothing.
 pub(crate) fn refuse_project_app(app: &App) -> Result<()> {
     if app.is_project_app() {
         return Err(Error::invalid(format!(

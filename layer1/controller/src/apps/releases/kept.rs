@@ -45,7 +45,7 @@ impl Kept {
             None => Release::default(),
         };
         let mut release = store::releases::find_any(db, record.release.as_str()).await?;
-        // An older worker deploys code without deleting the record.
+        // Earlier versions have left the record behind when they deployed other code.
         if current.artifacts != base.artifacts || current.artifacts == release.artifacts {
             return Ok(None);
         }

@@ -50,7 +50,7 @@ fn source_of(release: &Release, is_deployed: bool) -> AppSource {
         _ if !commit.is_empty() && !release.meta.contains_key("git.message") => {
             (SourceKind::Push, String::new())
         }
-        // An older client keeps the key when it deploys another image.
+        // A client may keep the key when it deploys another image.
         _ if !image.is_empty() && meta(META_IMAGE_SOURCE) == image => (SourceKind::Image, image),
         _ => (SourceKind::Upload, image),
     };

@@ -68,13 +68,6 @@ pub(crate) async fn put(controller: Controller, Json(body): Json<Value>) -> Resu
     if volume.state == Some(VolumeState::Destroyed) {
         crate::apps::protection::data::check_volume_unused(change.tx(), &id).await?;
     }
-    // A scheduler that ignores the name would start the job with an empty volume.
-    if volume.name.is_empty()
-        && store::volumes::shared::replaces_shared(change.tx(), &volume).await?
-    {
-        let text = "the release requests a shared volume at this path: update the scheduler";
-        return Err(kit_http::ApiError::conflict(text).into());
-    }
     let volume = store::volumes::upsert(&change, volume, &id).await?;
     change.announce(volume.app.as_ref(), EventType::Volume, &id, Op::Other, &volume)?;
     change.commit().await?;

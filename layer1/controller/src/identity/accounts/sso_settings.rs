@@ -34,7 +34,7 @@ async fn status(db: &impl GenericClient) -> Result<SsoStatus> {
     });
     let identities = identities.collect();
     let (mut settings, redirect_uri) = (store::sso::settings(db).await?, redirect_uri(db).await?);
-    // Older clients refuse unknown members of the settings.
+    // The status has this setting in a field of its own.
     let email = settings.as_mut().and_then(|it| it.email.take()).unwrap_or_default();
     Ok(SsoStatus { settings, email, redirect_uri, identities })
 }

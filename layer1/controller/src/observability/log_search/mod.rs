@@ -1,5 +1,4 @@
-//! Searches an app's log in the hosts' files, which reach further back than the log aggregator's buffer. It has its
-//! own endpoint, because an older controller would ignore new parameters of `GET /apps/A/log`.
+//! Searches an app's log in the hosts' files, which reach further back than the log aggregator's buffer.
 
 mod merge;
 mod query;

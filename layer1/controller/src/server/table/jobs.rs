@@ -41,7 +41,7 @@ pub(super) fn rows() -> Vec<Row> {
             .limit(BodyLimit::MEDIUM)
             .upgrades(),
         post("/apps/{app}/jobs/{id}/exec-as", App(Deployer), TeamAudit, Cheap, exec::exec, "Run a command in a job as another user or in another directory")
-            .note("Use it with `user` or `working_dir`, which `exec` ignores up to version 0.5.0.")
+            .note("It does the same as `exec`.")
             .takes::<api::NewExec>()
             .extension(Decoding::SyntaxErrors)
             .limit(BodyLimit::MEDIUM)

@@ -169,12 +169,3 @@ pub(crate) async fn autoscales(db: &impl Db, app: &AppId, process_type: &str) ->
 fn volume_name(row: &kit_pg::Row) -> Result<VolumeName> {
     Ok(VolumeName { process_type: rows::text(row, "type")?, path: rows::text(row, "path")? })
 }
-
-/// Whether the scheduler would record this volume for the first time, although its release requests a shared one.
-pub(crate) async fn replaces_shared(db: &impl Db, volume: &Volume) -> Result<bool> {
-    let query = "SELECT 1 FROM releases, jsonb_array_elements(processes -> $3::text -> 'volumes') AS request \
-         WHERE releases.id = $2::text::uuid AND request ->> 'path' = $4 AND request ? 'name' \
-           AND NOT EXISTS (SELECT 1 FROM volumes WHERE id = $1::text::uuid)";
-    let (id, release) = (rows::text_of(volume.id.as_ref()), rows::text_of(volume.release.as_ref()));
-    exists(db, query, &[&id, &release, &volume.job_type, &volume.path]).await
-}

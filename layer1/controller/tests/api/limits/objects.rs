@@ -35,8 +35,7 @@ fn assert_refused(response: &Answer, text: &str) {
 #[tokio::test]
 async fn objects_are_limited_and_larger_ones_keep_working() {
     let (server, dev, release) = start().await;
-    // Responses write this character as six bytes.
-    let text = |bytes: usize| json!({"A": "<".repeat(bytes / 6)});
+    let text = |bytes: usize| json!({"A": "a".repeat(bytes)});
     for (field, value, limit) in [
         ("env", text(257 << 10), "at most 256 KiB"),
         ("env", entries(2001, &json!("")), "at most 2000 entries"),
@@ -97,7 +96,8 @@ async fn an_app_has_a_limited_number_of_active_formations() {
     server.stop().await;
 }
 
-/// Three releases of the size that earlier versions accepted exceed the 64 MiB that clients read at once.
+/// Three releases of the size that earlier versions accepted exceed the 64 MiB that clients read at once, because
+/// JSON has six bytes for a control character.
 #[tokio::test]
 async fn large_releases_do_not_fail_the_list_of_formations() {
     let (server, dev, release) = start().await;
@@ -109,7 +109,7 @@ async fn large_releases_do_not_fail_the_list_of_formations() {
             .json();
         ids.insert(0, id);
     }
-    server.sql("UPDATE releases SET env = jsonb_build_object('A', repeat('<', 3800000)) WHERE number > 1").await;
+    server.sql("UPDATE releases SET env = jsonb_build_object('A', repeat(chr(1), 3800000)) WHERE number > 1").await;
     let url = format!("http://{}", server.running.addr());
     let http = kit_http::Client::builder(&url).key(crate::support::KEY);
     let http = http.request_timeout(crate::support::DEADLINE * 5).build().unwrap();

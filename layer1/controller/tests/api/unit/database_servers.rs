@@ -1,7 +1,7 @@
 //! Unit tests of `apps::databases::servers`.
 
 use appliance_api::driver::ClusterState;
-use controller::internals::database_servers::{META_JOB, legacy_position, servers};
+use controller::internals::database_servers::{META_JOB, servers};
 use discoverd_api::Instance;
 
 #[test]
@@ -38,11 +38,4 @@ fn servers_come_in_the_order_of_replication() {
             "n unassigned 10.0.0.9:5432 true host9",
         ]
     );
-}
-
-#[test]
-fn positions_are_compared_as_numbers() {
-    assert_eq!(legacy_position("0/17BB660"), Some(0x17B_B660));
-    assert_eq!(legacy_position("1/00000010"), Some(0x1_0000_0010));
-    assert!(["", "5", "0/x", "0/123456789"].iter().all(|text| legacy_position(text).is_none()));
 }

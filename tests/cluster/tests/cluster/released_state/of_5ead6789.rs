@@ -23,6 +23,7 @@ fn a_platform_is_updated_and_adds_to_its_repository() {
     on_released_platform(&data("5ead6789/platform.tar.xz"), async |platform| {
         until_controller(&platform).await?;
         update(&platform, &["--restart-database"])?;
+        until_key_has_left_discoverd().await?;
         check_cluster(&platform).await?;
         push_site(&platform).await?;
 
@@ -151,6 +152,18 @@ async fn restore_deleted_app(platform: &Platform) -> anyhow::Result<()> {
     platform.flynn(&["-a", "wiki", "backup", "restore", "--yes"])?;
 
     until_page(platform, "wiki", "The wiki is kept.").await
+}
+
+/// The controllers of 0.6.0 had the component key in the metadata of their instances.
+async fn until_key_has_left_discoverd() -> anyhow::Result<()> {
+    let discoverd = discoverd_api::Client::new(&discoverd_api::Servers::parse("127.0.0.1:1111"))?;
+    cluster_tests::until("no instance of the controller has the key", async || {
+        discoverd.instances("controller").await.is_ok_and(|instances| {
+            !instances.is_empty()
+                && instances.iter().all(|instance| !instance.meta.contains_key("AUTH_KEY"))
+        })
+    })
+    .await
 }
 
 fn read_line(name: &str) -> anyhow::Result<String> {
