@@ -14,7 +14,7 @@ async fn enable_reports_the_result_and_continues_without_its_client() {
     cluster.add_backup_service().await;
     let api = cluster.api();
     let user = TestUser::of(&cluster);
-    let key = Identity::generate().unwrap().expose();
+    let key = Identity::generate().expose();
     std::fs::write(user.home.path().join("key"), format!("# created: today\n{key}\n")).unwrap();
     let has_started = async || !api.any_operations(None).await.unwrap().is_empty();
     tokio::select! {

@@ -40,8 +40,8 @@ mod tests {
     #[test]
     fn only_a_recipient_reads_an_encrypted_key_file() {
         let password = kit_repository::generate_password();
-        let identities = [Identity::generate().unwrap(), Identity::generate().unwrap()];
-        let (name, content) = key_file(&password, &[identities[0].recipient().unwrap()]).unwrap();
+        let identities = [Identity::generate(), Identity::generate()];
+        let (name, content) = key_file(&password, &[identities[0].recipient()]).unwrap();
         assert_eq!(name, "flynn-key.age");
         assert_eq!(parse_key_file(&content, &identities).unwrap(), password);
         let refused = parse_key_file(&content, &identities[1..]).unwrap_err();

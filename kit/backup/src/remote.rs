@@ -1,22 +1,21 @@
 //! Reads a backup in its bucket with range requests. Nothing is written to disk, and one block is in memory.
 
-use std::io;
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use ::age::stream::StreamReader;
 use kit_storage::Bucket;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::age::{CHUNK, FileKey, Identity, MAX_HEADER, TAG};
+use crate::age::{FileKey, Identity, MAX_HEADER, read_error};
 use crate::read_at::ReadAt;
 use crate::{Backup, BackupError};
 
-/// The chunks of an encrypted file that one request reads.
-const CHUNKS: u64 = 128;
-/// Their bytes of plaintext.
-const BLOCK: u64 = CHUNKS * CHUNK as u64;
+/// The bytes that one request reads.
+const BLOCK: u64 = 8 << 20;
 
 /// A backup's file in a bucket. After [`unlock`](Self::unlock), it contains the key of that file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,10 +34,8 @@ impl RemoteBackup {
 
     /// Reads the header of an encrypted backup. The error is of the kind `InvalidData` if no identity opens it.
     pub async fn unlock(&mut self, bucket: &Bucket, identities: &[Identity]) -> io::Result<()> {
-        let header = self.fetch(bucket, 0, MAX_HEADER).await?;
-        let mut rest = header.as_slice();
-        let key = FileKey::read(identities, &mut rest)?;
-        self.key = Some((key, (header.len() - rest.len()) as u64));
+        let head = self.fetch(bucket, 0, MAX_HEADER).await?;
+        self.key = Some(FileKey::read(identities, &head)?);
         Ok(())
     }
 
@@ -46,9 +43,15 @@ impl RemoteBackup {
     /// `spawn_blocking`. They fail once the receivers of `reader` are dropped.
     pub fn open(self, bucket: Bucket, reader: watch::Sender<()>) -> Result<Backup, BackupError> {
         let name = self.name.clone();
-        let (runtime, block) = (Handle::current(), Mutex::default());
-        let blocks = Blocks { file: self, bucket, runtime, reader, block };
-        Backup::from_content(Arc::new(blocks), Path::new(&name))
+        let key = self.key.clone();
+        let runtime = Handle::current();
+        let blocks = Blocks { file: self, bucket, runtime, reader, block: Mutex::default() };
+        let unreadable = |source| BackupError::Io { path: name.clone().into(), source };
+        let content: Arc<dyn ReadAt> = match key {
+            Some((key, _)) => Arc::new(Decrypted::open(&key, blocks).map_err(unreadable)?),
+            None => Arc::new(blocks),
+        };
+        Backup::from_content(content, Path::new(&name))
     }
 
     /// Fewer bytes only at the end of the file.
@@ -60,16 +63,6 @@ impl RemoteBackup {
         let length = usize::try_from(length).map_err(io::Error::other)?;
         bucket.get_range(&self.name, offset, length).await.map(Vec::from).map_err(io::Error::other)
     }
-
-    async fn block(&self, bucket: &Bucket, number: u64) -> io::Result<Vec<u8>> {
-        let Some((key, start)) = &self.key else {
-            return self.fetch(bucket, number * BLOCK, BLOCK).await;
-        };
-        let length = BLOCK + CHUNKS * TAG as u64;
-        let offset = start + number * length;
-        let chunks = self.fetch(bucket, offset, length).await?;
-        key.decrypt(number * CHUNKS, &chunks, offset + length >= self.size)
-    }
 }
 
 struct Blocks {
@@ -77,7 +70,7 @@ struct Blocks {
     bucket: Bucket,
     runtime: Handle,
     reader: watch::Sender<()>,
-    /// The number and the plaintext of the block that was read last.
+    /// The number and the bytes of the block that was read last.
     block: Mutex<Option<(u64, Vec<u8>)>>,
 }
 
@@ -93,7 +86,7 @@ impl Blocks {
             tokio::select! {
                 biased;
                 () = self.reader.closed() => Err(io::Error::other("the reader has stopped")),
-                block = self.file.block(&self.bucket, number) => block,
+                block = self.file.fetch(&self.bucket, number * BLOCK, BLOCK) => block,
             }
         })
     }
@@ -108,8 +101,64 @@ impl ReadAt for Blocks {
             None => self.fetch(number)?,
         };
         let start = usize::try_from(offset % BLOCK).map_err(io::Error::other)?;
-        let count = io::Read::read(&mut block.get(start..).unwrap_or_default(), buffer);
+        let count = Read::read(&mut block.get(start..).unwrap_or_default(), buffer);
         *cached = Some((number, block));
         count
+    }
+}
+
+/// The encrypted file, with a position.
+struct Ciphertext {
+    blocks: Blocks,
+    position: u64,
+}
+
+impl Read for Ciphertext {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.blocks.read_from(self.position, buffer)?;
+        self.position += count as u64;
+        Ok(count)
+    }
+}
+
+impl Seek for Ciphertext {
+    fn seek(&mut self, to: SeekFrom) -> io::Result<u64> {
+        let position = match to {
+            SeekFrom::Start(offset) => Some(offset),
+            SeekFrom::Current(distance) => self.position.checked_add_signed(distance),
+            SeekFrom::End(distance) => self.blocks.file.size.checked_add_signed(distance),
+        };
+        self.position = position.ok_or(io::ErrorKind::InvalidInput)?;
+        Ok(self.position)
+    }
+}
+
+/// The plaintext and its position, which is unknown after an error. Sequential reads do not seek, because a seek may
+/// request the file's last block.
+struct Decrypted(Mutex<(StreamReader<BufReader<Ciphertext>>, Option<u64>)>);
+
+impl Decrypted {
+    fn open(key: &FileKey, blocks: Blocks) -> io::Result<Self> {
+        let plain = key.open(BufReader::new(Ciphertext { blocks, position: 0 }))?;
+        Ok(Self(Mutex::new((plain, Some(0)))))
+    }
+}
+
+impl std::fmt::Debug for Decrypted {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Decrypted").finish_non_exhaustive()
+    }
+}
+
+impl ReadAt for Decrypted {
+    fn read_from(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (plain, position) = &mut *state;
+        if position.take() != Some(offset) {
+            plain.seek(SeekFrom::Start(offset)).map_err(read_error)?;
+        }
+        let count = plain.read(buffer).map_err(read_error)?;
+        *position = Some(offset + count as u64);
+        Ok(count)
     }
 }

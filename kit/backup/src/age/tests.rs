@@ -4,6 +4,10 @@ use std::process::Command;
 
 use super::*;
 
+/// The bytes of plaintext in each chunk but the last, and of the tag that follows it.
+const CHUNK: usize = 64 << 10;
+const TAG: usize = 16;
+
 fn encrypt(recipients: &[Recipient], text: &[u8]) -> Vec<u8> {
     let mut encryptor = Encryptor::new(recipients, Vec::new()).unwrap();
     text.chunks(10_000).for_each(|part| encryptor.write_all(part).unwrap());
@@ -25,13 +29,13 @@ fn files_and_keys_are_exchanged_with_the_age_program() {
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
         done.stdout
     };
-    let (ours, file) = (Identity::generate().unwrap(), run("age-keygen", &[]));
+    let (ours, file) = (Identity::generate(), run("age-keygen", &[]));
     let theirs = Identity::parse_file(std::str::from_utf8(&file).unwrap()).unwrap();
     write("ours", ours.expose().as_bytes());
     write("theirs", &file);
     let public = String::from_utf8(run("age-keygen", &["-y", "theirs"])).unwrap();
-    let recipients = [ours.recipient().unwrap(), public.trim().parse().unwrap()];
-    assert_eq!(theirs[0].recipient().unwrap(), recipients[1]);
+    let recipients = [ours.recipient(), public.trim().parse().unwrap()];
+    assert_eq!(theirs[0].recipient(), recipients[1]);
     for size in [0, 1, CHUNK - 1, CHUNK, CHUNK + 1, 2 * CHUNK, 300 * CHUNK + 7] {
         let text: Vec<u8> = (0..=250).collect::<Vec<u8>>().repeat(size / 251 + 1)[..size].into();
         write("encrypted", &encrypt(&recipients, &text));
@@ -46,8 +50,8 @@ fn files_and_keys_are_exchanged_with_the_age_program() {
 
 #[test]
 fn changed_and_truncated_files_and_other_keys_are_refused() {
-    let [key, other] = [(); 2].map(|()| [Identity::generate().unwrap()]);
-    let file = encrypt(&[key[0].recipient().unwrap()], &vec![7; 2 * CHUNK]);
+    let [key, other] = [(); 2].map(|()| [Identity::generate()]);
+    let file = encrypt(&[key[0].recipient()], &vec![7; 2 * CHUNK]);
     assert_eq!(decrypted(&other, &file).unwrap_err(), "the file is not encrypted to this key");
     for at in (0..220).chain([CHUNK, file.len() - CHUNK - TAG, file.len() - 1]) {
         assert!(decrypted(&key, &file[..at]).is_err(), "truncated at {at}");
@@ -59,9 +63,27 @@ fn changed_and_truncated_files_and_other_keys_are_refused() {
 }
 
 #[test]
+fn a_stored_file_key_opens_only_its_file() {
+    let key = [Identity::generate()];
+    let [file, other] = [(); 2].map(|()| encrypt(&[key[0].recipient()], b"text"));
+    let (file_key, offset) = FileKey::read(&key, &file).unwrap();
+    assert_eq!(offset as usize, file.len() - "text".len() - TAG);
+
+    // The form in which restores store it.
+    let stored = serde_json::json!({
+        "secret": file_key.secret.to_vec(),
+        "salt": file[..offset as usize].last_chunk::<16>().unwrap(),
+    });
+    assert_eq!(serde_json::to_value(&file_key).unwrap(), stored);
+    let file_key: FileKey = serde_json::from_value(stored).unwrap();
+    assert_eq!(io::read_to_string(file_key.open(&file[..]).unwrap()).unwrap(), "text");
+    assert!(file_key.open(&other[..]).is_err());
+}
+
+#[test]
 fn mistyped_and_weak_keys_are_refused() {
-    let key = Identity::generate().unwrap();
-    let text = key.recipient().unwrap().to_string();
+    let key = Identity::generate();
+    let text = key.recipient().to_string();
     let mistyped =
         format!("age1{}{}", if text.starts_with("age1q") { 'p' } else { 'q' }, &text[5..]);
     let zero = "age1qqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqqq5cu47z";

@@ -28,9 +28,9 @@ impl Location {
         let directory = tempfile::tempdir().unwrap();
         let storage = Arc::new(Storage::Folder(directory.path().join(REPOSITORY)));
         let repository = Repository::create(storage.clone(), "password").await.unwrap();
-        let identity = Identity::generate().unwrap();
+        let identity = Identity::generate();
         std::fs::write(directory.path().join("key"), identity.expose()).unwrap();
-        let (name, content) = key_file("password", &[identity.recipient().unwrap()]).unwrap();
+        let (name, content) = key_file("password", &[identity.recipient()]).unwrap();
         storage.put(name, content.into()).await.unwrap();
         Self { directory, storage, repository }
     }

@@ -33,7 +33,7 @@ fn directory() -> BackupSetupRequest {
 }
 
 fn new_key() -> String {
-    Identity::generate().unwrap().expose()
+    Identity::generate().expose()
 }
 
 async fn start(cluster: &TestCluster, request: &BackupSetupRequest) -> AnyOperation {

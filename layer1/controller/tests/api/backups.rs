@@ -323,9 +323,9 @@ async fn the_key_file_follows_the_recipients() {
         kit_backup::parse_key_file(&world.backups.object(name).unwrap(), identity).ok()
     };
     let password = read(PLAIN_KEY, &[]).unwrap();
-    let identities = [Identity::generate().unwrap(), Identity::generate().unwrap()];
+    let identities = [Identity::generate(), Identity::generate()];
     for at in 0..2 {
-        let encrypt_to = vec![identities[at].recipient().unwrap().to_string()];
+        let encrypt_to = vec![identities[at].recipient().to_string()];
         // The repository stays without `incremental`.
         let change = |it: &mut BackupSettings| {
             *it = BackupSettings { encrypt_to, incremental: false, ..it.clone() };
@@ -391,7 +391,7 @@ async fn losses_are_reported_and_another_clusters_key_stays() {
     assert_eq!(world.results("shop").await[0].state(), "failed");
 
     world.sql(r#"UPDATE apps SET meta = meta || '{"flynn-cluster-id": "other"}' WHERE name = 'controller'"#).await;
-    let recipient = Identity::generate().unwrap().recipient().unwrap().to_string();
+    let recipient = Identity::generate().recipient().to_string();
     let error = world.change(|it| it.encrypt_to = vec![recipient]).await.unwrap_err();
     assert!(error.contains("another cluster"), "{error}");
     assert_eq!(world.objects("flynn-key"), [PLAIN_KEY]);

@@ -266,7 +266,7 @@ async fn the_forms_generate_a_key_and_show_it_once() {
         dialog.split_once("<code>").unwrap().1.split('<').next().unwrap().to_owned()
     };
     let private = generate(FORM, FORM).await;
-    let public = private.parse::<kit_backup::age::Identity>().unwrap().recipient().unwrap();
+    let public = private.parse::<kit_backup::age::Identity>().unwrap().recipient();
     let settings = cluster.api().backup_schedule().await.unwrap().settings;
     assert_eq!(settings.encrypt_to, [public.to_string()]);
     let form = admin.get(FORM).await.body;

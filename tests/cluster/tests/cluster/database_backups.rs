@@ -37,7 +37,7 @@ fn databases_are_restored_and_forked() {
         let encrypted = format!("{enable} --key-file {}", key_file.display());
         let refused = flynn(&encrypted).err().context("the file has no key")?.to_string();
         ensure!(refused.contains("invalid private key"), "{refused}");
-        std::fs::write(&key_file, kit_backup::age::Identity::generate()?.expose())?;
+        std::fs::write(&key_file, kit_backup::age::Identity::generate().expose())?;
         flynn(&encrypted)?;
         wait_for_restore_drill(&platform).await?;
 

@@ -33,7 +33,7 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
         return;
     };
     let store = Hosts::in_sandbox().and_then(|hosts| hosts.add("exacts3")).unwrap();
-    let (identity, key_file) = (Identity::generate().unwrap(), store.dir.join("key.txt"));
+    let (identity, key_file) = (Identity::generate(), store.dir.join("key.txt"));
     std::fs::write(&key_file, identity.expose()).unwrap();
     let mut saved = None;
     // The volumes of three servers are reserved.
@@ -84,7 +84,7 @@ fn files_and_rows_are_exact_after_a_power_cut_and_a_restore() {
 
 fn back_up(platform: &Platform, s3: &S3Server, identity: &Identity) -> anyhow::Result<()> {
     let mut set = platform.flynn_command(&["cluster", "backup", "schedule", "--to", BACKUPS])?;
-    set.args(["--cron", "0 0 29 2 *", "--encrypt-to", &identity.recipient()?.to_string()]);
+    set.args(["--cron", "0 0 29 2 *", "--encrypt-to", &identity.recipient().to_string()]);
     platform.node.success(set.envs(s3.variables()))?;
     platform.flynn(&["cluster", "backup", "schedule", "run"]).map(drop)
 }

@@ -30,7 +30,7 @@ impl Context {
         let Some(key) = self.config.keys.first() else {
             return Ok(storage.store(&name, file).await?);
         };
-        let (recipient, mut plain) = (key.recipient()?, File::open(file)?);
+        let (recipient, mut plain) = (key.recipient(), File::open(file)?);
         let encrypted = temporary_beside(file)?;
         let encrypt = move || {
             let mut encryptor = Encryptor::new(&[recipient], encrypted)?;

@@ -146,8 +146,7 @@ async fn the_drill_fails_for_rows_that_can_be_dumped_but_not_loaded() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn encrypted_backups_are_restored_only_with_their_key() {
     let (data, port, tasks, storage) = (known_volume(), free_port(), Tasks::root("test"), volume());
-    let (storage, [key, next_key]) =
-        (storage.path(), [(); 2].map(|()| Identity::generate().unwrap()));
+    let (storage, [key, next_key]) = (storage.path(), [(); 2].map(|()| Identity::generate()));
     until_running(&start(data.path(), port, &tasks).await).await;
     let provider = provisioner(port, &tasks).await;
     let create = async || provider.post_json::<_, Value>("/databases", &Value::Null).await.unwrap();

@@ -48,7 +48,7 @@ pub(crate) async fn prepare(
     request.env.extend(variables);
     if let Some(key) = drill_key {
         let identity = key.parse::<Identity>().map_err(|error| Error::internal(&error))?;
-        let recipient = identity.recipient().map_err(|error| Error::internal(&error))?;
+        let recipient = identity.recipient();
         settings.encrypt_to.push(recipient.to_string());
         request.env.extend((command == BackupSchedule::DRILL).then(|| (DRILL_KEY.to_owned(), key)));
     }

@@ -123,7 +123,7 @@ async fn apply(
     };
     let now_current = backup_repository::find(change.tx()).await?.map(|it| it.password);
     let BackupScheduleUpdate { settings, variables, .. } = update;
-    let new_key = Identity::generate().map_err(|error| Error::internal(&error))?.expose();
+    let new_key = Identity::generate().expose();
     let needs_key = settings.drill && !settings.encrypt_to.is_empty();
     let drill_key = needs_key.then(|| key.unwrap_or(new_key));
     backup_schedule::save(&change, &Stored { schedule, settings, variables, drill_key }).await?;

@@ -379,15 +379,15 @@ async fn an_encrypted_backup_needs_an_identity_that_is_never_stored() {
     let world = World::start().await;
     world.shop("shop", &["postgres"]).await;
     world.turn_encryption_off().await;
-    let identity = Identity::generate().unwrap();
-    let mut file = Encryptor::new(&[identity.recipient().unwrap()], Vec::new()).unwrap();
+    let identity = Identity::generate();
+    let mut file = Encryptor::new(&[identity.recipient()], Vec::new()).unwrap();
     // The records are in the second block.
     file.write_all(&world.archive(8 << 20).await).unwrap();
     world.store(file.finish().unwrap(), true).await;
     let api = world.admin.api();
     assert!(api.stored_backups(RestoreKind::App, "shop").await.unwrap()[0].needs_identity);
     let with = |identity: Option<String>| RestoreRequest { identity, ..copy("shop") };
-    let wrong = Identity::generate().unwrap().expose();
+    let wrong = Identity::generate().expose();
     for (given, part) in
         [(None, "is required"), (Some(wrong), "does not open"), (Some("x".to_owned()), "invalid")]
     {

@@ -58,7 +58,7 @@ impl Fixture {
         let settings = BackupSettings {
             location: "s3://backups/flynn".to_owned(),
             schedule: rare("").schedule,
-            encrypt_to: vec![Identity::generate().unwrap().recipient().unwrap().to_string()],
+            encrypt_to: vec![Identity::generate().recipient().to_string()],
             ..BackupSettings::default()
         };
         BackupScheduleUpdate { settings, variables: variables.into(), identity: None }
@@ -100,7 +100,7 @@ impl Fixture {
 async fn a_schedule_needs_valid_settings_and_a_usable_bucket() {
     let (test, files) = (Fixture::start().await, Files::default());
     let valid = test.prepare_backups(&files).await;
-    let private = Identity::generate().unwrap().expose();
+    let private = Identity::generate().expose();
     let refusal = async |change: &dyn Fn(&mut BackupScheduleUpdate), want: &str| {
         let mut update = valid.clone();
         change(&mut update);
@@ -173,7 +173,7 @@ async fn backups_are_followed_by_weekly_drills_and_failures_are_reported() {
     assert!(env["AWS_SECRET_ACCESS_KEY"] == SECRET && !env.contains_key("BACKUP_DRILL_KEY"));
     assert_eq!(env["AWS_REGION"], "", "the job must use the settings that were checked");
     let given: BackupSettings = serde_json::from_str(&env[BackupSettings::VARIABLE]).unwrap();
-    let public = key.parse::<Identity>().unwrap().recipient().unwrap().to_string();
+    let public = key.parse::<Identity>().unwrap().recipient().to_string();
     assert_eq!(given.encrypt_to, [update.settings.encrypt_to[0].clone(), public]);
     let app = ["schedules", "runs", "jobs"].map(|path| format!("/apps/controller/{path}"));
     for path in app.iter().map(String::as_str).chain(["/backup/schedule", "/audit"]) {
@@ -233,7 +233,7 @@ async fn the_key_of_drills_is_replaced_when_a_recipient_is_removed() {
         client.query_one("SELECT drill_key FROM backup_schedule", &[]).await.unwrap().get(0)
     };
     let first = set(&update).await;
-    update.settings.encrypt_to.push(Identity::generate().unwrap().recipient().unwrap().to_string());
+    update.settings.encrypt_to.push(Identity::generate().recipient().to_string());
     assert_eq!(set(&update).await, first);
     update.settings.encrypt_to.remove(0);
     assert_ne!(set(&update).await, first);

@@ -95,12 +95,9 @@ fn require_credentials(fields: &Fields) -> Result<()> {
 }
 
 /// A new age key pair: the private key, and the public one.
-fn generate_key() -> Result<(String, String)> {
-    let pair = Identity::generate().and_then(|it| Ok((it.expose(), it.recipient()?.to_string())));
-    pair.map_err(|error| {
-        tracing::error!(%error, "cannot generate an age key");
-        Error::Internal
-    })
+fn generate_key() -> (String, String) {
+    let identity = Identity::generate();
+    (identity.expose(), identity.recipient().to_string())
 }
 
 /// The start of the last stored backup, and whether it or a later attempt has an error.

@@ -329,7 +329,7 @@ const ENGINES: [(&str, [&[&str]; 3]); 3] = [
 #[test]
 fn databases_of_all_engines_and_a_deleted_app_are_restored() {
     on_platform("parts2", async |platform| {
-        let recipient = Identity::generate()?.recipient()?.to_string();
+        let recipient = Identity::generate().recipient().to_string();
         let Some(_s3) = schedule_backups(&platform, None, &["--encrypt-to", &recipient]).await?
         else {
             return Ok(());

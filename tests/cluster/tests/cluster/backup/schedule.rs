@@ -20,7 +20,7 @@ fn schedule(platform: &Platform, action: &str) -> anyhow::Result<String> {
 pub(crate) fn back_up_and_drill(platform: &Platform, s3: &S3Server) -> anyhow::Result<String> {
     let mut set = platform.flynn_command(&SCHEDULE)?;
     set.args(["--to", &format!("s3://{PLACE}"), "--cron", "0 0 29 2 *", "--encrypt-to"]);
-    set.arg(Identity::generate()?.recipient()?.to_string()).envs(s3.variables());
+    set.arg(Identity::generate().recipient().to_string()).envs(s3.variables());
     platform.node.success(&mut set)?;
     schedule(platform, "run")?;
     schedule(platform, "drill")

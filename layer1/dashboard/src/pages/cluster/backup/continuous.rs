@@ -112,7 +112,7 @@ async fn turn_on(Api(api): Api, fields: Fields) -> Result<Done> {
     if api.app_status(APP).await?.jobs.desired > 0 {
         return Err(Error::invalid("Continuous backup is already on."));
     }
-    let generated = fields.has("generate_key").then(super::generate_key).transpose()?;
+    let generated = fields.has("generate_key").then(super::generate_key);
     let generated = generated.map(|(private, _)| private);
     let request = BackupSetupRequest {
         location,

@@ -121,7 +121,7 @@ async fn save(Api(api): Api, fields: Fields) -> Result<Done> {
             false => super::require_credentials(&fields)?,
         }
     }
-    let pair = fields.has("generate_key").then(super::generate_key).transpose()?;
+    let pair = fields.has("generate_key").then(super::generate_key);
     settings.encrypt_to.extend(pair.iter().map(|(_, public)| public.clone()));
     settings.incremental = settings.host().is_some()
         || (!settings.is_write_only() && stored.is_none_or(|it| it.settings.incremental));

@@ -32,9 +32,9 @@ const RESTORES: [&[(Fault, &str)]; 2] = [
 fn a_restore_survives_killed_workers_and_power_cuts() {
     let store = Hosts::in_sandbox().and_then(|hosts| hosts.add("partss3")).unwrap();
     on_platform_with_disk("parts3", async |mut platform| {
-        let (identity, key) = (Identity::generate()?, platform.home().join("key.txt"));
+        let (identity, key) = (Identity::generate(), platform.home().join("key.txt"));
         std::fs::write(&key, identity.expose())?;
-        let options = ["--no-drill", "--encrypt-to", &identity.recipient()?.to_string()];
+        let options = ["--no-drill", "--encrypt-to", &identity.recipient().to_string()];
         let Some(_s3) = schedule_backups(&platform, Some(&store), &options).await? else {
             return Ok(());
         };
