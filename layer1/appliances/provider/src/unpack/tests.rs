@@ -110,6 +110,10 @@ fn refusals_name_the_cause() {
     header.set_entry_type(::tar::EntryType::Symlink);
     header.set_size(0);
     linked.append_link(&mut header, "data.sql", "/srv/data.sql").unwrap();
+    // The two counts in the last record state one file.
+    let mut miscounted = sample("twice.zip");
+    let counts = miscounted.len() - 14;
+    miscounted[counts..counts + 4].copy_from_slice(&[1, 0, 1, 0]);
     for (bytes, expected) in [
         (linked.into_inner().unwrap(), "has the link \"data.sql\""),
         (pack(&[("b.sql", b"1"), ("a.sql", b"2")]), "may be the dump (\"a.sql\", \"b.sql\")"),
@@ -127,6 +131,8 @@ fn refusals_name_the_cause() {
         (pack(&[("a.sql", b"")]), "the dump is empty"),
         (pack(&[("a", b"7z\xbc\xaf\x27\x1c")]), "7z x FILE"),
         (nested, "more than 6 layers"),
+        (sample("twice.zip"), "has \"a.sql\" twice"),
+        (miscounted, "more files than it states"),
         (sample("encrypted.zip"), "an encrypted zip"),
         (sample("window.xz"), "xz -d FILE"),
         (sample("window.zst"), "zstd -d --long=31 FILE"),
