@@ -106,7 +106,11 @@ impl Destination {
         let sending = async {
             let body = match self.kind {
                 AlertChannelType::Email => {
-                    return smtp::send(&egress, self, &format::email(self, message)).await;
+                    let email = format::email(self, message).ok_or_else(|| {
+                        let text = "the channel has an invalid email address: add it again";
+                        Failure::temporary(text.to_owned())
+                    })?;
+                    return smtp::send(&egress, self, &email).await;
                 }
                 AlertChannelType::Webhook => serde_json::json!(message),
                 AlertChannelType::Slack => format::slack(message),

@@ -2,6 +2,9 @@
 //! people nor become markup or headers.
 
 use controller_api::{AlertMessage, AlertStatus};
+use lettre::message::Mailbox;
+use lettre::message::header::{ContentTransferEncoding, ContentType, HeaderName, HeaderValue};
+use lettre::{Address, Message};
 use serde_json::{Value, json};
 
 use crate::store::alert_channels::Destination;
@@ -56,24 +59,22 @@ pub fn discord(message: &AlertMessage) -> Value {
     json!({"content": format!("```\n{text}\n```"), "allowed_mentions": {"parse": []}, "flags": DISCORD_FLAGS})
 }
 
-/// Headers and body, ending with a line break. The body is in Base64, so no line is long or starts with a dot.
-pub fn email(destination: &Destination, message: &AlertMessage) -> String {
-    let printable = |it: char| if it.is_ascii_graphic() || it == ' ' { it } else { '?' };
-    let subject: String = title(message).chars().take(MAX_SUBJECT).map(printable).collect();
-    let body = format!("{}\n", text(message)).replace('\n', "\r\n");
-    let lines = [
-        format!("From: Flynn <{}>", destination.from),
-        format!("To: {}", destination.to.join(",\r\n ")),
+/// Headers and body. `None` if the sender or all recipients are invalid, which a stored channel's may be.
+pub fn email(destination: &Destination, message: &AlertMessage) -> Option<Vec<u8>> {
+    let sender: Address = destination.from.parse().ok()?;
+    let subject: String = title(message).chars().take(MAX_SUBJECT).collect();
+    let automatic = HeaderName::new_from_ascii_str("Auto-Submitted");
+    let mut email = Message::builder()
+        .message_id(Some(format!("<{}@{}>", message.id, sender.domain())))
+        .from(Mailbox::new(Some("Flynn".to_owned()), sender))
         // Mail programs decode what follows `=?`.
-        format!("Subject: {}", subject.replace("=?", "= ?")),
-        format!("Date: {}", message.created_at.0.to_rfc2822()),
-        format!("Message-ID: <{}@{}>", message.id, super::smtp::domain(&destination.from)),
-        "Auto-Submitted: auto-generated".to_owned(),
-        "MIME-Version: 1.0".to_owned(),
-        "Content-Type: text/plain; charset=utf-8".to_owned(),
-        "Content-Transfer-Encoding: base64".to_owned(),
-        String::new(),
-        data_encoding::BASE64_MIME.encode(body.as_bytes()),
-    ];
-    lines.join("\r\n")
+        .subject(subject.replace(char::is_control, " ").replace("=?", "= ?"))
+        .date(message.created_at.0.into())
+        .raw_header(HeaderValue::new(automatic, "auto-generated".to_owned()))
+        .header(ContentType::TEXT_PLAIN)
+        .header(ContentTransferEncoding::Base64);
+    for recipient in destination.to.iter().filter_map(|address| address.parse::<Address>().ok()) {
+        email = email.to(Mailbox::new(None, recipient));
+    }
+    Some(email.body(format!("{}\n", text(message))).ok()?.formatted())
 }

@@ -58,6 +58,7 @@ async fn emails_reach_a_real_server_with_tls_and_a_login() {
             result.status == status && result.body.contains(error),
             "{start} {port}: {result:?}"
         );
+        assert!(!result.body.contains("private text"), "{result:?}");
         if !delivered.is_empty() {
             let email = next().await;
             assert_eq!(email["to"], json!(delivered));

@@ -29,9 +29,9 @@ fn user_text_stays_text() {
     assert!(content.encode_utf16().count() <= 2000 && content.ends_with("\n```"));
 
     let body = json!({"url": "smtp://h.test", "from": "a@b.test", "to": ["o@b.test"]});
-    let mail =
-        email(&Destination::from_request(serde_json::from_value(body).unwrap()).unwrap(), &hostile);
-    assert!(mail.is_ascii() && mail.ends_with("\r\n") && !mail.contains("=?"), "{mail}");
+    let destination = Destination::from_request(serde_json::from_value(body).unwrap()).unwrap();
+    let mail = String::from_utf8(email(&destination, &hostile).unwrap()).unwrap();
+    assert!(mail.is_ascii() && !mail.contains("=?utf-8?b?QQ=="), "{mail}");
     assert!(!mail.contains("\nBcc"), "{mail}");
     assert!(!mail.contains("\n."), "{mail}");
 }
