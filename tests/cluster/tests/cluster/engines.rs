@@ -7,6 +7,7 @@ mod endurance;
 mod faults;
 mod local_clients;
 mod release_update;
+mod unsafe_apps;
 mod writers;
 
 use std::collections::BTreeSet;

@@ -12,7 +12,7 @@ use cluster_tests::{
 };
 
 use super::apps::{self, App, Operation};
-use super::note;
+use super::{note, unsafe_apps};
 use crate::compose::DOCKERFILE;
 use crate::examples::Example;
 
@@ -40,6 +40,7 @@ volumes:
 fn a_release_updates_the_previous_one_under_load() {
     on_packaged_cluster("engines", &path("FLYNN_TEST_OLD_BUILD"), async |cluster| {
         let (apps, project) = deploy(&cluster).await?;
+        unsafe_apps::deploy(&cluster.platform).await?;
         let load = Load::at_rate(&format!("stack-web.{DOMAIN}"), 20);
         let since = Instant::now();
 
@@ -53,6 +54,7 @@ fn a_release_updates_the_previous_one_under_load() {
         verify(&cluster, &apps, "the update", since).await?;
         let report = load.stop()?;
         ensure!(report.failed.is_empty() && report.succeeded > 0, "{report:?}");
+        unsafe_apps::check(&cluster.platform).await?;
         check_updated(&cluster, &apps, &project).await
     });
 }
