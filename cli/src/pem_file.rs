@@ -2,6 +2,8 @@
 
 use controller_api::UnsupportedFormat;
 
+use controller_api::command_text::quote;
+
 use crate::context::{Context, decode_file};
 use crate::error::{Error, Result};
 
@@ -14,11 +16,9 @@ pub(crate) fn read(file: &str, context: &mut Context<'_>) -> Result<String> {
 
 pub(crate) fn refuse_other_format(file: &str, bytes: &[u8]) -> Result<()> {
     let Some(format) = UnsupportedFormat::detect(bytes) else { return Ok(()) };
-    let is_plain = |character: char| character.is_alphanumeric() || "./_-".contains(character);
     let (name, argument) = match file {
-        "-" => ("the input", "FILE".to_owned()),
-        _ if file.chars().all(is_plain) => (file, file.to_owned()),
-        _ => (file, format!("'{}'", file.replace('\'', r"'\''"))),
+        "-" => ("the input", "FILE".into()),
+        _ => (file, quote(file)),
     };
     Err(Error::msg(format!("{name} is {format}, but a PEM certificate or key is required"))
         .hint(format!("convert it: {}", format.conversion(&argument))))

@@ -42,7 +42,7 @@ export WINEPATH=Z:$PWD
 
 stage 'git push with the client as credential helper'
 if [[ $platform == windows_* ]]; then
-  grep -E "credential\.https://git\.$domain\.helper !'Z:/.*\.exe' git-credentials$" git.log
+  grep -E "credential\.https://git\.$domain\.helper !Z:/.*\.exe git-credentials$" git.log
 else
   git config --global "credential.https://git.$domain.helper" | grep ' git-credentials$'
 fi

@@ -2,9 +2,10 @@
 //! because profiles are shell scripts and the commands of a Procfile are shell commands. All data
 //! is passed as arguments and variables.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::fs;
 use std::io;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -69,37 +70,14 @@ fn command(info: &SlugInfo, words: &[OsString]) -> anyhow::Result<OsString> {
                 }
             }
         }
-        _ => Ok(quote(words)),
+        _ => quote(words),
     }
 }
 
 /// Quotes words for the shell.
-fn quote(words: &[OsString]) -> OsString {
-    let mut text = OsString::new();
-    for word in words {
-        if !text.is_empty() {
-            text.push(" ");
-        }
-        text.push(quote_word(word));
-    }
-    text
-}
-
-fn quote_word(word: &OsStr) -> OsString {
-    use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
-    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_./:@%+,".contains(byte);
-    if !word.is_empty() && word.as_bytes().iter().all(is_plain) {
-        return word.to_owned();
-    }
-    let mut text = vec![b'\''];
-    for byte in word.as_bytes() {
-        match byte {
-            b'\'' => text.extend_from_slice(b"'\\''"),
-            other => text.push(*other),
-        }
-    }
-    text.push(b'\'');
-    OsString::from_vec(text)
+fn quote(words: &[OsString]) -> anyhow::Result<OsString> {
+    let text = shlex::bytes::try_join(words.iter().map(|word| word.as_bytes()))?;
+    Ok(OsString::from_vec(text))
 }
 
 #[cfg(test)]
@@ -124,7 +102,7 @@ mod tests {
         assert_eq!(command_for(&["start", "x"]), missing);
         assert_eq!(
             command_for(&["bash", "-c", "echo \"it's\" $HOME"]),
-            Ok("bash -c 'echo \"it'\\''s\" $HOME'".to_owned())
+            Ok(r#"bash -c "echo \"it's\" "'$HOME'"#.to_owned())
         );
         assert_eq!(command_for(&["echo", ""]), Ok("echo ''".to_owned()));
         assert!(command_for(&[]).is_err());
@@ -136,7 +114,7 @@ mod tests {
             ["a b", "'", "\\'\"", "$(id)", "`x`", "~", "*", "new\nline", "ü"]
                 .map(Into::into)
                 .into();
-        let text = format!("printf '%s\\0' {}", quote(&words).into_string().unwrap());
+        let text = format!("printf '%s\\0' {}", quote(&words).unwrap().into_string().unwrap());
         let output = Command::new("bash").args(["-c", &text]).output().unwrap();
         let printed = String::from_utf8(output.stdout).unwrap();
         let found: Vec<_> = printed.split_terminator('\0').map(OsString::from).collect();

@@ -2,6 +2,7 @@
 
 mod list;
 
+use controller_api::command_text::quote;
 use controller_api::{Concurrency, NewSchedule, Schedule, duration, short_id};
 
 use crate::arguments::options::WithJson;
@@ -9,7 +10,6 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::job::wait::{failed, wait_for};
 use crate::render::time;
-use crate::words::needs_shell;
 use crate::{app, limits};
 
 pub(crate) type Args = WithJson<Action>;
@@ -147,9 +147,5 @@ fn command_line(words: &[String]) -> String {
     if let [line] = words {
         return line.clone();
     }
-    let quote = |word: &String| match word.is_empty() || needs_shell(word) {
-        true => format!("'{}'", word.replace('\'', r"'\''")),
-        false => word.clone(),
-    };
-    words.iter().map(quote).collect::<Vec<_>>().join(" ")
+    words.iter().map(|word| quote(word)).collect::<Vec<_>>().join(" ")
 }

@@ -94,5 +94,5 @@ pub fn quoted(program: &std::ffi::OsStr) -> OsString {
         return program.to_owned();
     }
     let path = program.to_string_lossy().replace(MAIN_SEPARATOR, "/");
-    OsString::from(format!("!'{}'", path.replace('\'', "'\\''")))
+    OsString::from(format!("!{}", controller_api::command_text::quote(&path)))
 }

@@ -28,7 +28,7 @@ async fn schedules_are_added_and_listed() {
     let row = format!("{id} @daily Europe/Berlin command {next} UTC none report");
     assert_eq!(demo.succeeds("-a demo cron").await.rows()[1], row);
     demo.succeeds("-a demo cron add @daily -- echo -n it's $HOME").await;
-    assert!(demo.succeeds("-a demo cron").await.out.contains(r" echo -n 'it'\''s' '$HOME'"));
+    assert!(demo.succeeds("-a demo cron").await.out.contains(r#" echo -n "it's" '$HOME'"#));
 
     let old = TestUser::with(&Controller::start().await);
     for (words, message) in [

@@ -189,14 +189,6 @@ impl Ssh {
 
 /// `ssh` hands one string to the login shell. This is the only place where it is built.
 pub fn shell_command(words: &[&str]) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-,:".contains(&byte);
-    let quote = |word: &&str| {
-        if !word.is_empty() && word.bytes().all(is_plain) {
-            return (*word).to_owned();
-        }
-        // Backslashes stay outside the quotes, within which fish would interpret them.
-        let escape = |c| if matches!(c, '\'' | '\\') { format!(r"'\{c}'") } else { c.to_string() };
-        format!("'{}'", word.chars().map(escape).collect::<String>())
-    };
-    words.iter().map(quote).collect::<Vec<_>>().join(" ")
+    // NUL is the only cause of an error here, and starting `ssh` refuses it.
+    shlex::Quoter::new().allow_nul(true).join(words.iter().copied()).unwrap_or_default()
 }

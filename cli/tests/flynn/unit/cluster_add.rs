@@ -20,5 +20,5 @@ fn urls_follow_from_the_domain_or_the_controllers_url() {
 #[test]
 fn helper_path_is_shell_quoted() {
     assert_eq!(quoted("/usr/bin/flynn".as_ref()), "/usr/bin/flynn");
-    assert_eq!(quoted("/home/a b/it's".as_ref()), "!'/home/a b/it'\\''s'");
+    assert_eq!(quoted("/home/a b/it's".as_ref()), r#"!"/home/a b/it's""#);
 }

@@ -1,10 +1,21 @@
 //! Commands as users write them: words, a JSON list, or a line for the shell.
 
+use std::borrow::Cow;
+
 const SHELL: [&str; 2] = ["/bin/sh", "-c"];
 
 /// Whether an argument contains shell syntax, and so cannot be an executable's name.
 pub fn needs_shell(word: &str) -> bool {
     word.contains(|c: char| c.is_whitespace() || "|&;<>()$`\\\"'*?[]{}~#!".contains(c))
+}
+
+/// An argument as a shell reads it back. One without shell syntax is unchanged.
+pub fn quote(word: &str) -> Cow<'_, str> {
+    if !word.is_empty() && !needs_shell(word) {
+        return word.into();
+    }
+    // NUL is the only cause of an error.
+    shlex::Quoter::new().allow_nul(true).quote(word).unwrap_or_default()
 }
 
 /// The arguments of a JSON list or of plain words. `None` if the text needs a shell.

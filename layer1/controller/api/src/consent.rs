@@ -4,7 +4,7 @@ use kit_http::ApiError;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::command_text::needs_shell;
+use crate::command_text::quote;
 use crate::names::text_enum;
 use crate::{Failure, FailureKind, Role, Timestamp};
 
@@ -131,10 +131,8 @@ impl std::fmt::Display for ConsentRequired {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { app, risk, subject } = self;
         write!(f, "To accept this risk, run `flynn -a {app} consent add {risk}")?;
-        if needs_shell(subject) {
-            write!(f, " '{}'", subject.replace('\'', r"'\''"))?;
-        } else if !subject.is_empty() {
-            write!(f, " {subject}")?;
+        if !subject.is_empty() {
+            write!(f, " {}", quote(subject))?;
         }
         f.write_str("`, and try again")
     }

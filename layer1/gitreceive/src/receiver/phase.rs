@@ -61,7 +61,7 @@ pub(super) async fn may_have_storage(controller: &Client, target: &Target) -> bo
 pub(super) fn postdeploy_command(context: &StageContext<'_>, release: &Release) -> Option<String> {
     let script = context.app_json.postdeploy.as_ref()?;
     let script = script.replace(|char: char| char.is_control() && !char.is_whitespace(), "");
-    let mut words = shell(release, &format!("'{}'", script.replace('\'', r"'\''")));
+    let mut words = shell(release, &controller_api::command_text::quote(&script));
     words.retain(|word| word != SLUG_INIT);
     Some(format!("flynn -a {} run {}", context.target.app.name, words.join(" ")))
 }

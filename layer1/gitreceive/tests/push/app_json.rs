@@ -84,7 +84,7 @@ async fn postdeploy_runs_only_on_databases_that_the_push_has_created() {
         let output = work.push_ok(&world.url(), &["master"]).await;
         assert_eq!(world.controller.state().commands.is_empty(), risk.is_some(), "{output}");
         if let Some(risk) = risk {
-            let command = r"To run it: flynn -a demo run bash -c 'seed '\''a'\'''";
+            let command = r#"To run it: flynn -a demo run bash -c "seed 'a'""#;
             assert!(output.contains(risk) && output.contains(command), "{output}");
         }
         world.stop().await;

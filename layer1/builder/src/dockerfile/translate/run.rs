@@ -120,9 +120,9 @@ impl Translator<'_> {
             let script = format!("{name}.{env}.sh");
             mounts.push(format!("type=secret,id={script},mode=0444"));
             exports.push_str(&format!(". {SECRETS}/{script}; "));
-            self.out
-                .secret_files
-                .insert(script, format!("export {env}='{}'\n", value.replace('\'', r"'\''")));
+            let value = shlex::try_quote(&value)
+                .map_err(|_| format!("the secret {id} contains a NUL character"))?;
+            self.out.secret_files.insert(script, format!("export {env}={value}\n"));
         }
         if env.is_none() || mount.0.contains_key("target") {
             mount.0.entry("target".to_owned()).or_insert_with(|| format!("{SECRETS}/{id}"));

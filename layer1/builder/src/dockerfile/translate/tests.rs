@@ -96,7 +96,7 @@ fn secrets_are_the_apps_variables() {
     }
     let text = "FROM a\nRUN --mount=type=secret,id=NPM_TOKEN,env=T --mount=type=secret,id=npmrc x";
     let translation = translated(text, None, "").unwrap();
-    assert_eq!(translation.secret_files["NPM_TOKEN.T.sh"], "export T='it'\\''s secret'\n");
+    assert_eq!(translation.secret_files["NPM_TOKEN.T.sh"], "export T=\"it's secret\"\n");
     assert!(
         translation.warnings[0]
             .contains("line 2: the secret npmrc is not set: run `flynn env set NPMRC=")

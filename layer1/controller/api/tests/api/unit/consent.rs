@@ -8,7 +8,7 @@ fn required(subject: &str) -> ConsentRequired {
 
 #[test]
 fn the_command_can_be_pasted_into_a_shell() {
-    for (subject, argument) in [("", ""), ("a/b", " a/b"), ("it's $x", r" 'it'\''s $x'")] {
+    for (subject, argument) in [("", ""), ("a/b", " a/b"), ("it's $x", r#" "it's "'$x'"#)] {
         let expected = format!(
             "it is public. To accept this risk, run `flynn -a shop consent add public-site{argument}`, and try again"
         );
