@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use base64::Engine as _;
 use http::{HeaderValue, Uri};
+use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -88,17 +89,8 @@ fn is_exception(entry: &str, host: &str, port: u16) -> bool {
     if entry == "*" || entry == host {
         return true;
     }
-    if let Some((network, length)) = entry.split_once('/') {
-        let common_bits = match (network.parse(), host.parse()) {
-            (Ok(IpAddr::V4(one)), Ok(IpAddr::V4(other))) => {
-                (one.to_bits() ^ other.to_bits()).leading_zeros()
-            }
-            (Ok(IpAddr::V6(one)), Ok(IpAddr::V6(other))) => {
-                (one.to_bits() ^ other.to_bits()).leading_zeros()
-            }
-            _ => return false,
-        };
-        return length.parse().is_ok_and(|length: u32| length <= common_bits);
+    if let Ok(network) = entry.parse::<IpNet>() {
+        return host.parse::<IpAddr>().is_ok_and(|address| network.contains(&address));
     }
     let name = entry.strip_suffix(&format!(":{port}")).unwrap_or(entry);
     let name = name.trim_start_matches(['*', '.', '[']).trim_end_matches(['.', ']']);

@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -37,17 +38,11 @@ impl FromStr for Network {
     type Err = ParseNetworkError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let (ip, length) = match text.trim().split_once('/') {
-            Some((ip, length)) => (ip, Some(length.parse::<u32>().map_err(|_| ParseNetworkError)?)),
-            None => (text.trim(), None),
-        };
-        let ip: IpAddr = ip.parse().map_err(|_| ParseNetworkError)?;
-        let (before, longest) = if ip.is_ipv4() { (MAPPED, 32) } else { (0, 128) };
-        let length = length.unwrap_or(longest);
-        if length > longest {
-            return Err(ParseNetworkError);
-        }
-        Ok(Self { bits: bits(ip), length: before + length })
+        let text = text.trim();
+        let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
+        let network = network.map_err(|_| ParseNetworkError)?;
+        let before = if network.addr().is_ipv4() { MAPPED } else { 0 };
+        Ok(Self { bits: bits(network.addr()), length: before + u32::from(network.prefix_len()) })
     }
 }
 
