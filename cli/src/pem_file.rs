@@ -1,7 +1,6 @@
 //! Reads certificates and keys, and explains how to convert files that are not PEM.
 
 use controller_api::UnsupportedFormat;
-
 use controller_api::command_text::quote;
 
 use crate::context::{Context, decode_file};

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal as _, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::render::binary_size;
+use kit_units::format_size;
 
 /// The minimum time between updates. Nothing is shown for a transfer that is faster.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -89,10 +89,10 @@ impl Default for Line {
 impl Line {
     pub fn text(&self) -> String {
         let total =
-            self.total.map(|total| format!(" of {}", binary_size(total))).unwrap_or_default();
+            self.total.map(|total| format!(" of {}", format_size(total))).unwrap_or_default();
         let colon = if self.phase.is_empty() { "" } else { ": " };
         let seconds = self.started.elapsed().as_secs();
-        format!("{}{total} in {seconds} s{colon}{}", binary_size(self.bytes), self.phase)
+        format!("{}{total} in {seconds} s{colon}{}", format_size(self.bytes), self.phase)
     }
 }
 

@@ -13,11 +13,6 @@ pub(crate) fn size(bytes: u64) -> String {
     Bytes(bytes).rounded().to_string()
 }
 
-/// A size in the original client's format.
-pub(crate) fn binary_size(bytes: u64) -> String {
-    kit_units::format_size(i64::try_from(bytes).unwrap_or(i64::MAX))
-}
-
 /// A title that scripts know in mixed case. On a terminal, all are in upper case.
 pub(crate) fn title(text: &str, is_terminal: bool) -> String {
     if is_terminal { text.to_uppercase() } else { text.to_owned() }

@@ -5,12 +5,12 @@ use std::io::Read as _;
 use controller_api::ReleaseFile;
 use controller_api::files::{self, FilesChange};
 use kit_terminal::Table;
+use kit_units::format_size;
 
 use crate::arguments::options::Listing;
 use crate::context::{Context, write_all};
 use crate::deploy::{self, requested};
 use crate::error::{Error, Result};
-use crate::render::binary_size;
 
 pub(crate) type Args = Listing<Action>;
 
@@ -75,7 +75,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
         let id = |id: Option<u32>| id.map_or_else(|| "-".to_owned(), |id| id.to_string());
         table.row([
             if file.is_directory { format!("{}/", file.path) } else { file.path.clone() },
-            binary_size(file.content.len() as u64),
+            format_size(file.content.len() as u64),
             format!("{:03o}", file.effective_mode()),
             format!("{}:{}", id(file.uid), id(file.gid)),
             if file.writable { "yes" } else { "no" }.to_owned(),

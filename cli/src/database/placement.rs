@@ -1,7 +1,7 @@
 //! The options that choose the server of a new or a moved database.
 
 use controller_api::ServerOptions;
-use kit_units::parse_binary_size;
+use kit_units::parse_size_with_unit;
 
 use super::server_names;
 use crate::context::Context;
@@ -25,10 +25,10 @@ pub(crate) struct Placement {
 #[derive(Debug, clap::Args)]
 pub(crate) struct Size {
     /// Memory limit of each replica of the server, such as 2GB
-    #[arg(long, value_name = "size", value_parser = parse_size)]
+    #[arg(long, value_name = "size", value_parser = parse_size_with_unit)]
     pub(crate) memory: Option<u64>,
     /// Size of each replica's volume, such as 20GB
-    #[arg(long, value_name = "size", value_parser = parse_size)]
+    #[arg(long, value_name = "size", value_parser = parse_size_with_unit)]
     pub(crate) disk: Option<u64>,
     /// Grow the volumes before they fill, which a new server does unless --disk is given
     #[arg(long, conflicts_with = "no_grow")]
@@ -57,9 +57,4 @@ impl Placement {
         }
         Ok(ServerOptions { dedicated, server, version, memory, disk, grow, replicas, locale: None })
     }
-}
-
-fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let bytes = parse_binary_size(text).filter(|_| text.ends_with(char::is_alphabetic));
-    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or("expected a size with a unit, such as 2GB")
 }

@@ -5,13 +5,14 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use controller_api::{DatabaseCluster, DatabaseEngine, DatabaseServer};
 use kit_terminal::Table;
+use kit_units::format_size;
 use tokio::time::{Instant, sleep};
 
 use super::{Access, Engine, Selection, current_env, resolve};
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{ago, binary_size};
+use crate::render::ago;
 
 /// A failover takes seconds; promoting an async takes two failovers.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -205,7 +206,7 @@ pub fn text(cluster: &DatabaseCluster, now: DateTime<Utc>) -> String {
     for server in &cluster.servers {
         let behind = server.behind.filter(|_| server.role != "primary");
         let behind = behind.map(|amount| match cluster.lag_unit.as_str() {
-            "" => binary_size(amount),
+            "" => format_size(amount),
             unit => format!("{amount} {unit}"),
         });
         let healthy = if server.read_write { "accepts writes" } else { "replicates" };

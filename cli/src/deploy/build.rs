@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use controller_api::{App, Artifact, Build, BuildState, ClientError};
 use futures_util::{StreamExt as _, stream};
+use kit_units::format_size;
 use tokio::time::Instant;
 
 use crate::connection::Controller;
@@ -12,7 +13,6 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::image::{Image, Registry};
 use crate::rc::Cluster;
-use crate::render::binary_size;
 
 /// How long an interrupted stream is resumed without success, and the pause between attempts.
 const RESUME_FOR: Duration = Duration::from_secs(120);
@@ -124,7 +124,7 @@ pub(crate) async fn push(
         if registry.has(&layer.digest).await? {
             continue;
         }
-        let size = binary_size(layer.size);
+        let size = format_size(layer.size);
         context.stderr(format!("Uploading layer {} of {} ({size})", at + 1, layers.len()))?;
         registry.push_layer(image, at).await?;
     }

@@ -8,7 +8,9 @@ mod size;
 use std::fmt;
 use std::str::FromStr;
 
-pub use size::{format_iec_size, format_size, parse_binary_size, parse_decimal_size};
+pub use size::{
+    format_iec_size, format_size, parse_binary_size, parse_decimal_size, parse_size_with_unit,
+};
 
 /// A size in bytes, with binary suffixes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -3,7 +3,8 @@
 const SUFFIXES: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
 
 /// Formats a size like `flynn limit` (`512MB`, `1.5GB`): four significant digits, steps of 1024.
-pub fn format_size(bytes: i64) -> String {
+pub fn format_size(bytes: impl Into<i128>) -> String {
+    let bytes: i128 = bytes.into();
     let mut value = bytes as f64;
     let mut suffix = 0;
     while value >= 1024.0 && suffix + 1 < SUFFIXES.len() {
@@ -35,6 +36,12 @@ pub fn format_iec_size(bytes: u64) -> String {
 /// Parses a number with a suffix in steps of 1024: `1.5GB` of memory.
 pub fn parse_binary_size(text: &str) -> Option<i64> {
     parse(text, 1024.0)
+}
+
+/// Like [`parse_binary_size`], but refuses a bare number, which users rarely mean as bytes.
+pub fn parse_size_with_unit(text: &str) -> Result<u64, &'static str> {
+    let bytes = parse_binary_size(text).filter(|_| text.ends_with(char::is_alphabetic));
+    bytes.and_then(|bytes| bytes.try_into().ok()).ok_or("expected a size with a unit, such as 2GB")
 }
 
 /// Parses a number with a suffix in steps of 1000: `12k` file descriptors.
@@ -99,6 +106,8 @@ mod tests {
         assert_eq!(parse_binary_size("1.5GB"), Some(3 << 29));
         assert_eq!(parse_binary_size("512Mi"), Some(512 << 20));
         assert_eq!(parse_binary_size("2 GiB"), Some(2 << 30));
+        assert_eq!(parse_size_with_unit("2GB"), Ok(2 << 30));
+        assert!(parse_size_with_unit("512").is_err());
         assert_eq!(parse_decimal_size("12k"), Some(12_000));
         assert_eq!(parse_decimal_size("2000"), Some(2000));
         for bad in ["", "zz", "1i", "1ib", "-1", "1.", ".5", "1x", "99999999999P"] {

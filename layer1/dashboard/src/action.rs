@@ -7,7 +7,7 @@ use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
-use kit_units::parse_binary_size;
+use kit_units::parse_size_with_unit;
 
 use crate::error::{Error, Result};
 
@@ -73,9 +73,9 @@ impl Fields {
     /// A number of bytes, or `None` for an empty field. The unit is required, as on the command line.
     pub(crate) fn size(&self, name: &str) -> Result<Option<u64>> {
         let Some(text) = self.optional(name) else { return Ok(None) };
-        let bytes = parse_binary_size(text).filter(|_| text.ends_with(char::is_alphabetic));
-        let bytes = bytes.and_then(|bytes| u64::try_from(bytes).ok());
-        bytes.map(Some).ok_or_else(|| Error::field(name, "Enter a size with a unit, such as 2GB."))
+        parse_size_with_unit(text)
+            .map(Some)
+            .map_err(|_| Error::field(name, "Enter a size with a unit, such as 2GB."))
     }
 
     /// Whether the field was sent. A checkbox is sent only if it is checked.

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use controller_api::{BlobStorage, BlobStorageUpdate, ClientError, duration};
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES};
 use kit_terminal::Table;
+use kit_units::format_size;
 
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::binary_size;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
@@ -92,19 +92,19 @@ fn text(status: &BlobStorage) -> String {
         table.row([
             usage.location.clone(),
             usage.files.to_string(),
-            binary_size(usage.bytes),
+            format_size(usage.bytes),
             usage.keep_days.map(|days| days.to_string()).unwrap_or_default(),
             usage.endpoint.clone().unwrap_or_default(),
         ]);
     }
     let (table, location, disk) =
-        (table.render(), &status.location, binary_size(status.database_bytes));
+        (table.render(), &status.location, format_size(status.database_bytes));
     let remaining = remaining(status);
     format!("{table}New files: {location}\n{remaining}\nDisk space in the database: {disk}\n")
 }
 
 fn remaining(status: &BlobStorage) -> String {
-    let size = binary_size(status.remaining_bytes);
+    let size = format_size(status.remaining_bytes);
     format!("Files left to move: {} ({size})", status.remaining_files)
 }
 

@@ -13,6 +13,7 @@ use kit_backup::age::Identity;
 use kit_ids::ReleaseId;
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES};
 use kit_terminal::Table;
+use kit_units::format_size;
 
 use super::fork;
 use crate::connection::{Controller, optional};
@@ -20,7 +21,7 @@ use crate::context::Context;
 use crate::database::postgres::PROVIDER;
 use crate::database::{Access, POSTGRES, Selection, all_databases, resolve};
 use crate::error::{Error, Result};
-use crate::render::{binary_size, precise_time};
+use crate::render::precise_time;
 use crate::{operation, role};
 
 const MAX_KEY_FILE: u64 = 64 << 10;
@@ -127,12 +128,12 @@ async fn show(controller: &Controller, json: bool, context: &mut Context<'_>) ->
 fn text(backups: &DatabaseBackups) -> String {
     let mut table = Table::with_header(&["BASE BACKUP", "SIZE"]);
     for base in &backups.bases {
-        table.row([restorable_from(base), binary_size(base.bytes)]);
+        table.row([restorable_from(base), format_size(base.bytes)]);
     }
     let bases =
         if backups.bases.is_empty() { "No base backup yet.\n".to_owned() } else { table.render() };
     let until = backups.archived_until.map(|until| format!(", up to {}", precise_time(until)));
-    let (wal, until) = (binary_size(backups.wal_bytes), until.unwrap_or_default());
+    let (wal, until) = (format_size(backups.wal_bytes), until.unwrap_or_default());
     let encryption = if backups.encrypted { "on" } else { "off" };
     let drill = drill_text(backups.drill.as_ref());
     let shared = format!(
@@ -150,7 +151,7 @@ fn text(backups: &DatabaseBackups) -> String {
             server.version.clone(),
             server.bases.first().map(restorable_from).unwrap_or_default(),
             server.archived_until.map(precise_time).unwrap_or_default(),
-            binary_size(bytes),
+            format_size(bytes),
             drill_text(server.drill.as_ref()),
         ]);
     }

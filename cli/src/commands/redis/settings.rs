@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use controller_api::{RedisSettings, RedisSettingsChange};
-use kit_units::{Bytes, parse_binary_size};
+use kit_units::{Bytes, parse_size_with_unit};
 
 use crate::context::Context;
 use crate::database::{Attached, Selection};
@@ -21,7 +21,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "classes")]
     keyspace_events: Option<String>,
     /// The memory limit of each server, such as 2GB. Data can use 45% of it
-    #[arg(long, value_name = "size", value_parser = parse_size)]
+    #[arg(long, value_name = "size", value_parser = parse_size_with_unit)]
     memory: Option<u64>,
     #[arg(long)]
     json: bool,
@@ -66,9 +66,4 @@ pub(super) async fn run(args: Args, db: Selection<'_>, context: &mut Context<'_>
     context.stdout(format!("Eviction policy:  {}", settings.maxmemory_policy))?;
     context.stdout(format!("Keyspace events:  {}", events.unwrap_or("none")))?;
     context.stdout(format!("Memory limit:     {}", Bytes(settings.memory_limit).rounded()))
-}
-
-fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let bytes = parse_binary_size(text).filter(|_| text.parse::<f64>().is_err());
-    bytes.and_then(|bytes| u64::try_from(bytes).ok()).ok_or("expected a size such as 512MB or 2GB")
 }

@@ -212,7 +212,7 @@ fn available_space(dir: &Path) -> io::Result<u64> {
 }
 
 fn no_space(needed: Option<u64>) -> io::Error {
-    let size = needed.and_then(|bytes| bytes.next_multiple_of(1 << 20).try_into().ok());
+    let size = needed.map(|bytes| bytes.next_multiple_of(1 << 20));
     let size = size.map(|size| format!(" of {}", format_size(size))).unwrap_or_default();
     let text = format!("the host's disk has no space for a temporary copy{size}");
     io::Error::new(io::ErrorKind::StorageFull, text)

@@ -2,13 +2,14 @@
 
 use kit_backup::SourceError;
 use kit_storage::Storage;
+use kit_units::format_size;
 use serde::Serialize;
 
 use super::Args;
 use super::place::Place;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::render::{self, binary_size};
+use crate::render;
 
 #[derive(Serialize)]
 struct Row {
@@ -35,7 +36,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
             Some(true) => "incremental",
             Some(false) => "incremental, incomplete",
         };
-        [row.name, binary_size(row.size), format.to_owned()]
+        [row.name, format_size(row.size), format.to_owned()]
     });
     context.table(&render::table([("NAME", true), ("SIZE", true), ("FORMAT", has_sets)], rows))
 }

@@ -75,8 +75,5 @@ fn limit(limit: u64, request: Option<u64>) -> Limit {
 
 /// Formats a size as `flynn limit set` takes it, rounded up to megabytes.
 pub(crate) fn size_text(bytes: u64) -> String {
-    match bytes.div_ceil(1 << 20) {
-        megabytes if megabytes % 1024 == 0 => format!("{}GB", megabytes / 1024),
-        megabytes => format!("{megabytes}MB"),
-    }
+    kit_units::Bytes(bytes.div_ceil(1 << 20).saturating_mul(1 << 20)).to_string()
 }
