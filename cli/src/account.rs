@@ -6,9 +6,7 @@ pub(crate) mod link;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use controller_api::{ClientError, Grant, GrantUpdate, REASON_UNVERIFIED_USER, Role, Token};
 
-use crate::connection::{Controller, is_missing};
 use crate::context::Context;
-use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
 
@@ -87,22 +85,9 @@ pub(crate) async fn grant(
     context.stderr(format!("{} is now {}.", grant.user, describe_grant(&grant)))
 }
 
-/// Prints the controller's errors as sentences, and recognizes a cluster that has no accounts yet.
-pub(crate) async fn explain<T>(
-    result: Result<T>,
-    controller: &Controller,
-    command: &str,
-) -> Result<T> {
-    match result {
-        Err(error @ Error::Controller(ClientError::NotFound { .. })) => {
-            let is_old = controller.whoami().await.is_err_and(|error| is_missing(&error));
-            Err(if is_old { needs_update(command) } else { error })
-        }
-        Err(error @ Error::Controller(_)) if !error.is_unauthorized() => {
-            Err(naming_flag(&error).unwrap_or_else(|| error.plain()))
-        }
-        other => other,
-    }
+/// Names the flag in the controller's error about a field that the flag sets.
+pub(crate) fn explain(error: Error) -> Error {
+    naming_flag(&error).unwrap_or(error)
 }
 
 /// The error about an API field, with the name of the flag that sets the field.
@@ -133,20 +118,6 @@ pub(crate) fn select<T>(
     }
     let missing = || Error::msg(format!("{kind} {wanted:?} not found"));
     items.pop().ok_or_else(|| missing().hint(format!("`{list}` lists the {kind}s")))
-}
-
-/// Prints the controller's errors as sentences, and recognizes a cluster that has no OpenID Connect yet.
-pub(crate) async fn explain_sso(
-    result: Result<()>,
-    controller: &Controller,
-    command: &str,
-) -> Result<()> {
-    if result.as_ref().is_err_and(Error::is_missing)
-        && controller.login_methods().await.is_err_and(|error| is_missing(&error))
-    {
-        return Err(needs_update(command));
-    }
-    result.map_err(|error| if error.is_unauthorized() { error } else { error.plain() })
 }
 
 pub(crate) fn rights(token: &Token) -> String {

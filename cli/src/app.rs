@@ -5,19 +5,10 @@ use controller_api::{
     RouteSummary, Volume,
 };
 
-use crate::account;
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
-
-/// The value of `--team`, or an empty one for the controller's choice. An older controller would ignore it.
-pub(crate) async fn checked_team(controller: &Controller, team: Option<String>) -> Result<String> {
-    let Some(team) = team else { return Ok(String::new()) };
-    let found = controller.team(&team).await.map_err(Error::from);
-    Ok(account::explain(found, controller, "create --team").await?.name)
-}
 
 /// Explains an invalid name and suggests a valid one. The controller's message only quotes a regular expression.
 pub(crate) fn check_name(name: &str) -> Result<()> {
@@ -34,11 +25,6 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
 /// The group's name with the app's short names.
 pub(crate) fn describe_group(Membership { name, names, .. }: &Membership) -> String {
     if names.is_empty() { name.clone() } else { format!("{name}, as {}", names.join(", ")) }
-}
-
-/// Fails if the controller is too old for groups. It would also give a private app a route.
-pub(crate) async fn require_groups(controller: &Controller, command: &str) -> Result<()> {
-    optional(controller.groups().await)?.map(drop).ok_or_else(|| needs_update(command))
 }
 
 /// Warns whoever gives a preview something of lasting value, such as a volume or a domain.

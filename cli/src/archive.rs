@@ -5,7 +5,6 @@ pub(crate) mod export;
 mod files;
 pub(crate) mod resources;
 pub(crate) mod routes;
-pub(crate) mod store_jobs;
 pub(crate) mod volumes;
 
 use std::fs::File;
@@ -18,7 +17,7 @@ use tempfile::TempDir;
 
 use crate::error::Error;
 
-pub(crate) use files::{Files, manifest_of};
+pub(crate) use files::{download, manifest_of};
 
 /// The parts of an archive.
 #[derive(Debug)]
@@ -40,7 +39,7 @@ impl Parts {
         let mut parts = Self::new()?;
         let mut input = Tracked { input, has_ended: false, count: 0 };
         let unpacked = parts.unpack(&mut input);
-        let error = |reason: &str| Error::verbatim(format!("error reading export tar: {reason}"));
+        let error = |reason: &str| Error::msg(format!("cannot read the export: {reason}"));
         let use_export =
             "use a file of `flynn export`, and decompress it first if it is compressed";
         // A complete archive has an end marker, so reading it never reaches the end of the input.

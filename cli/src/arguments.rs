@@ -50,17 +50,17 @@ impl Invocation {
         let mut invocation = Self::default();
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
+            let name = word.split_once('=').map_or(word.as_str(), |(name, _)| name);
             let is_app = match word.as_str() {
-                _ if word.starts_with("-a") || abbreviates(&word, "--app") => true,
-                _ if word.starts_with("-c") || abbreviates(&word, "--cluster") => false,
-                _ if word == "-h" || abbreviates(&word, "--help") => {
+                _ if word.starts_with("-a") || name == "--app" => true,
+                _ if word.starts_with("-c") || name == "--cluster" => false,
+                _ if word == "-h" || name == "--help" => {
                     return Err(EarlyExit::help(crate::commands::help::overview()));
                 }
-                _ if abbreviates(&word, "--version") => {
+                _ if name == "--version" => {
                     return Err(EarlyExit::help(format!("{version}\n")));
                 }
                 _ if word.starts_with('-') => {
-                    let name = word.split_once('=').map_or(word.as_str(), |(name, _)| name);
                     let reason = format!("unknown option {name}");
                     return Err(EarlyExit::bad_usage(USAGE, Some(reason)));
                 }
@@ -91,12 +91,6 @@ pub(crate) fn single_app(apps: &[String]) -> Result<Option<String>, Error> {
             .hint("use -a or --app only once")),
         None => Ok(Some(first.clone())),
     }
-}
-
-/// Whether the word, without an attached value, is a prefix of the long option.
-fn abbreviates(word: &str, option: &str) -> bool {
-    let long = word.split_once('=').map_or(word, |(name, _)| name);
-    long.len() > 2 && option.starts_with(long)
 }
 
 /// `-ax` and `--app=x` carry their value.
@@ -138,7 +132,6 @@ pub(crate) fn definition<T: Parser>(name: &'static str) -> ClapCommand {
     let usage = grammar::usage(&command, name).join("\n       ");
     command
         .override_usage(usage)
-        .infer_long_args(true)
         .args_override_self(true)
         .name(name)
         .bin_name(format!("flynn {name}"))

@@ -5,7 +5,6 @@ pub(crate) mod apply;
 use controller_api::{ClientError, ComposeSource, valid_app_name};
 
 use self::apply::{ConsentArgs, Deletion};
-use crate::connection::Controller;
 use crate::error::{Error, Result};
 
 /// The options that projects and templates share.
@@ -55,24 +54,12 @@ impl PlacementArgs {
     }
 }
 
-/// The error of a request about projects or templates.
-pub(crate) fn failed(error: ClientError) -> Error {
-    Error::requiring("compose projects and templates", error)
-}
-
-/// The response about one project. It tells a missing project from a controller without the endpoint.
-pub(crate) async fn found<T>(
-    controller: &Controller,
-    name: &str,
-    response: Result<T, ClientError>,
-) -> Result<T> {
+/// The response about one project, with a hint if the project is missing.
+pub(crate) fn found<T>(name: &str, response: Result<T, ClientError>) -> Result<T> {
     match response {
-        Err(ClientError::NotFound { .. }) => {
-            controller.templates().await.map_err(failed)?;
-            Err(Error::msg(format!("project {name:?} not found"))
-                .hint("`flynn compose list` shows the projects; select one with -p <project>"))
-        }
-        response => response.map_err(failed),
+        Err(ClientError::NotFound { .. }) => Err(Error::msg(format!("project {name:?} not found"))
+            .hint("`flynn compose list` shows the projects; select one with -p <project>")),
+        response => Ok(response?),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod events;
 pub(crate) mod retry;
+mod version;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 pub(crate) use controller_api::Client as Controller;
-use kit_http::{Client, ClientBuilder, ClientError};
+use kit_http::{Client, ClientBuilder, ClientError, ServerCheck};
 
 pub(crate) use events::Events;
 
@@ -32,14 +33,22 @@ pub fn ignore_proxy() {
     IGNORES_PROXY.store(true, Ordering::Relaxed);
 }
 
-/// Creates a client for the cluster's controller. Sends no request.
-pub fn connect(cluster: &Cluster) -> Result<Controller, Error> {
+/// Creates a client for the cluster's controller. Its first request fails if the cluster is older than this client.
+pub(crate) fn connect(cluster: &Cluster) -> Result<Controller, Error> {
     connect_as(cluster, None)
 }
 
 /// Like [`connect`], for requests that may create a release.
 pub(crate) fn connect_as(cluster: &Cluster, author: Option<&str>) -> Result<Controller, Error> {
-    client_of(cluster, &cluster.controller_url, author).map(Controller::from_http)
+    let check = ServerCheck::new("/ping", version::refuse_older_cluster);
+    let http = client_of(cluster, &cluster.controller_url, author)?;
+    Ok(Controller::from_http(http.with_server_check(check)))
+}
+
+/// Like [`connect`], but accepts an older cluster. It is for setting up the config file, which the cluster's own client
+/// uses too, and for the cluster's own jobs, which run during its update.
+pub fn connect_to_any_version(cluster: &Cluster) -> Result<Controller, Error> {
+    client_of(cluster, &cluster.controller_url, None).map(Controller::from_http)
 }
 
 /// Turns a not-found error into `None`.
@@ -70,7 +79,7 @@ pub(crate) fn is_missing(error: &ClientError) -> bool {
 /// Creates a client for the cluster's image registry.
 pub(crate) fn image_client(cluster: &Cluster) -> Result<Client, Error> {
     if cluster.image_url.is_empty() {
-        return Err(Error::verbatim("cluster: missing ImageURL .flynnrc config"));
+        return Err(Error::msg("the cluster has no ImageURL in ~/.flynnrc"));
     }
     client_of(cluster, &cluster.image_url, None)
 }
@@ -127,10 +136,8 @@ fn cluster_trust(cluster: &Cluster) -> Result<Arc<rustls::ClientConfig>, Error> 
     if cluster.tls_pin.is_empty() {
         return public_trust();
     }
-    let pin: kit_tls::Pin = cluster
-        .tls_pin
-        .parse()
-        .map_err(|error| Error::verbatim(format!("error decoding tls pin: {error}")))?;
+    let pin: kit_tls::Pin =
+        cluster.tls_pin.parse().map_err(|error| Error::msg(format!("invalid TLS pin: {error}")))?;
     Ok(kit_tls::client_config_pinned(pin))
 }
 

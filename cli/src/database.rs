@@ -47,7 +47,7 @@ const LESS: &str =
 #[derive(Debug)]
 pub(crate) struct Engine {
     pub(crate) names: DatabaseEngine,
-    /// What the original client calls a resource.
+    /// What messages call a resource.
     pub(crate) noun: &'static str,
     /// Whether a dump is text.
     pub(crate) dumps_text: bool,
@@ -248,16 +248,14 @@ impl Engine {
         app: &str,
         servers: &str,
     ) -> Result<Release> {
-        // Older controllers lack this endpoint, and servers that are not the platform's are an ordinary app.
+        // The servers of an external provider are an ordinary app.
         let release = match optional(controller.database_tools(app, servers).await)? {
             Some(release) => Some(release),
             None => deploy::current(controller, servers).await?,
         };
         release.ok_or_else(|| {
             let provider = self.provider;
-            Error::verbatim(format!(
-                "error getting {provider} release: controller: resource not found"
-            ))
+            Error::msg(format!("cannot find the {provider} client tools: {servers} has no release"))
         })
     }
 
@@ -269,8 +267,8 @@ impl Engine {
                 "{} of {app} is not a {title} database of this cluster",
                 url_variable(db)
             )),
-            None if names.is_empty() => Error::verbatim(format!(
-                "No {provider} {noun} found. Provision one with `flynn resource add {provider}`"
+            None if names.is_empty() => Error::msg(format!(
+                "no {provider} {noun} found. Provision one with `flynn resource add {provider}`"
             )),
             None => Error::msg(format!("{app} has no default database")),
         };

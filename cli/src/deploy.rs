@@ -23,7 +23,7 @@ use tokio::time::Instant;
 
 use self::progress::Screen;
 use crate::attached::unless_interrupted;
-use crate::connection::{Controller, Events, optional, optional_in_app};
+use crate::connection::{Controller, Events, optional_in_app};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::lossless::Lossless;
@@ -69,12 +69,8 @@ pub(crate) async fn find<T: DeserializeOwned>(
     }
     match controller.app_release_by_as(app, id).await.map_err(Error::from) {
         Err(error) if error.is_missing_in_app() => {
-            let is_old = current(controller, app).await?.is_some_and(|release| release.number == 0);
-            Err(Error::msg(format!("{app} has no release {id}")).hint(if is_old {
-                "this cluster does not number releases until it is updated: use the release's ID"
-            } else {
-                "`flynn release` lists the app's releases"
-            }))
+            Err(Error::msg(format!("{app} has no release {id}"))
+                .hint("`flynn release` lists the app's releases"))
         }
         found => found,
     }
@@ -112,13 +108,7 @@ pub(crate) async fn send_when_idle<T, F: Future<Output = Result<T, ClientError>>
     context: &mut Context<'_>,
     send: impl Fn() -> F,
 ) -> Result<T> {
-    let response = send_replacing(controller, app, NEWER_CHANGE, context, send).await?;
-    supported(response)
-}
-
-/// Older controllers lack the endpoints for changes.
-pub(crate) fn supported<T>(response: Result<T, ClientError>) -> Result<T> {
-    optional_in_app(response)?.ok_or_else(|| Error::unsupported("this command"))
+    Ok(send_replacing(controller, app, NEWER_CHANGE, context, send).await??)
 }
 
 /// Repeats a request after each deployment that is in its way, and returns the first other response. The request comes
@@ -192,9 +182,7 @@ pub(crate) async fn change_json(
             .ok_or_else(|| Error::msg("the controller returned a release without an id"))?;
         if let Some(deployment) = start(controller, app, &id, base.as_ref()).await? {
             finish(controller, app, &deployment, context).await?;
-            if created.number != 0 {
-                context.stderr(format!("Released {}: {}", created.label(), created.description))?;
-            }
+            context.stderr(format!("Released {}: {}", created.label(), created.description))?;
             return Ok(id);
         }
     }
@@ -245,8 +233,8 @@ async fn wait_for_others(
     is_reported: &mut bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let known = optional(controller.deployments(app).await)?;
-    if known.into_iter().flatten().all(|deployment| deployment.finished_at.is_some()) {
+    let known = controller.deployments(app).await?;
+    if known.iter().all(|deployment| deployment.finished_at.is_some()) {
         return Ok(());
     }
     if !std::mem::replace(is_reported, true) {
@@ -319,7 +307,7 @@ async fn follow_to_end(
             failed::show(controller, app, jobs, context).await?;
         }
     }
-    Err(Error::verbatim(last.error))
+    Err(Error::Deployment(last.error))
 }
 
 /// Waits for the last event, and polls the deployment while there are none. Also returns the last process type with

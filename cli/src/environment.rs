@@ -47,8 +47,6 @@ pub struct Environment {
     pub prints_to_terminal: bool,
     /// The width of that terminal, if it is known.
     pub columns: Option<u16>,
-    /// Whether stderr is a terminal.
-    pub reports_to_terminal: bool,
     /// Whether stdin is a terminal.
     pub reads_from_terminal: bool,
     /// Where the command was started.
@@ -99,7 +97,6 @@ impl Environment {
                 .collect(),
             prints_to_terminal: std::io::IsTerminal::is_terminal(&std::io::stdout()),
             columns: kit_terminal::size().map(|(_, columns)| columns).filter(|it| *it > 0),
-            reports_to_terminal: std::io::IsTerminal::is_terminal(&std::io::stderr()),
             reads_from_terminal: std::io::IsTerminal::is_terminal(&std::io::stdin()),
             directory: std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/")),
             program: std::env::current_exe().unwrap_or_else(|_| PathBuf::from("flynn")),

@@ -32,8 +32,7 @@ pub(crate) async fn run(import: Import, context: &mut Context<'_>) -> Result<()>
         context.stdout(format!("Would create {name} from the Heroku app {source}:"))?;
         return report(&plan, context);
     };
-    let created = controller.create_from_description(&plan.description).await;
-    let created = created.map_err(|error| Error::requiring("`flynn import --heroku`", error))?;
+    let created = controller.create_from_description(&plan.description).await?;
     let Some(restore) = created.restore else {
         return context.stdout(format!(
             "{name} is already imported from the Heroku app {source}. Nothing was changed."

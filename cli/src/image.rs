@@ -11,9 +11,7 @@ use std::io;
 
 use bytes::Bytes;
 use futures_util::stream::BoxStream;
-use http::StatusCode;
 use kit_artifact::Architecture;
-use kit_http::ClientError;
 use kit_oci::{
     Descriptor, Digest, Document, ImageConfig, MAX_LAYERS, Manifest, OCI_MANIFEST, Platform,
 };
@@ -24,7 +22,7 @@ pub(crate) use layout::{LayerFile, write_archive};
 pub use pull::{ContainerImage, PullError};
 pub(crate) use registry::{Registry, is_loopback};
 
-use crate::connection::{Controller, is_missing};
+use crate::connection::Controller;
 use crate::environment::Environment;
 use crate::error::Error;
 
@@ -165,19 +163,9 @@ fn follow(document: &[u8], media_type: &str, platform: &Platform) -> Result<Step
     }
 }
 
-/// The cluster's architecture, whatever this machine's is. A controller that does not report it runs on amd64.
+/// The cluster's architecture, whatever this machine's is.
 pub(crate) async fn cluster_architecture(controller: &Controller) -> Result<Architecture, Error> {
-    match controller.domain().await {
-        Ok(status) => Ok(status.architecture),
-        // Older controllers have only `PUT /domain`, or not even that.
-        Err(ClientError::Api { status, .. } | ClientError::Status { status, .. })
-            if status == StatusCode::METHOD_NOT_ALLOWED =>
-        {
-            Ok(Architecture::Amd64)
-        }
-        Err(error) if is_missing(&error) => Ok(Architecture::Amd64),
-        Err(error) => Err(error.into()),
-    }
+    Ok(controller.domain().await?.architecture)
 }
 
 /// The platform of the images that the cluster runs.

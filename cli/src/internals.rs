@@ -11,7 +11,6 @@ modules! {
     archive: {archive::Parts}
     archive_lossless: {lossless::Lossless}
     archive_routes: {archive::routes::remove_shared_keys}
-    archive_store_jobs: {archive::store_jobs::layer_name}
     arguments: {arguments::{EarlyExit, Invocation, USAGE, parse}}
     arguments_app_option: {arguments::app_option::Scan}
     attached_output: {attached::output::{Output, fall_back_to_fsync}}
@@ -22,7 +21,7 @@ modules! {
     commands: {commands::Command}
     compose_docker: {commands::compose::docker::{DOCKER_COMPOSE, Flag, Support}}
     compose_git: {commands::compose::git::repository_name}
-    connection: {connection::connect}
+    connection: {connection::connect_to_any_version}
     database_servers: {database::servers::{find, text}}
     deploy_command: {commands::deploy::{platform, process}}
     env_listing: {variables::line}

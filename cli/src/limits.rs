@@ -9,9 +9,9 @@ use crate::error::{Error, Result};
 /// Reads `KIND=VALUE`.
 pub fn parse(text: &str) -> Result<Limit, Error> {
     parse_limit(text).map_err(|error| match error {
-        LimitError::Syntax(_) | LimitError::Kind(..) => Error::verbatim(error.to_string()),
+        LimitError::Syntax(_) | LimitError::Kind(..) => Error::msg(error.to_string()),
         LimitError::Value { example, .. } => {
-            Error::verbatim(error.to_string()).hint(format!("for example {example}"))
+            Error::msg(error.to_string()).hint(format!("for example {example}"))
         }
         LimitError::TooLow { example, .. } => {
             Error::msg(error.to_string()).hint(format!("for example {example}"))

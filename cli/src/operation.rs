@@ -1,7 +1,7 @@
 //! Follows operations of all kinds. The controller runs them, so they continue when this process exits.
 
 use compose_client::Output;
-use controller_api::{AnyOperation, ClientError, Followed, OperationStatus};
+use controller_api::{AnyOperation, Followed, OperationStatus};
 use kit_ids::OperationId;
 
 use crate::attached::unless_interrupted;
@@ -53,7 +53,7 @@ pub(crate) async fn cancel(
     json: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let requested = controller.cancel_operation(id).await.map_err(failed)?;
+    let requested = controller.cancel_operation(id).await?;
     let name = format!("the operation on {} ({})", requested.target(), requested.action);
     context.stderr(format!("Requested to cancel {name}."))?;
     let finished = follow_any(controller, requested, context).await?;
@@ -80,15 +80,6 @@ pub(crate) async fn follow_any(
 ) -> Result<AnyOperation> {
     let app = found.app.clone();
     follow(controller, found, app.as_deref(), context).await
-}
-
-pub(crate) fn failed(error: ClientError) -> Error {
-    let is_older = error.is_not_found() && error.api().is_none();
-    let error = Error::requiring("`flynn operation`", error);
-    if !is_older {
-        return error;
-    }
-    error.hint("until then, use `flynn resource operations`, `flynn backup restores` or `flynn compose wait`")
 }
 
 impl Output for &Screen<'_, '_> {

@@ -34,13 +34,6 @@ pub enum RcError {
     NoSuchDefault(String),
 }
 
-impl RcError {
-    /// Whether the original client defines the message.
-    pub(crate) fn is_verbatim(&self) -> bool {
-        !matches!(self, Self::NoPath | Self::Read { .. } | Self::Write { .. } | Self::Syntax { .. })
-    }
-}
-
 /// One block of the file.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Cluster {
@@ -55,7 +48,7 @@ pub struct Cluster {
     pub git_url: String,
     /// Where images are pushed to.
     pub image_url: String,
-    /// Where images were pushed to by older versions.
+    /// Unused, but kept in the file.
     pub docker_push_url: String,
     /// The OAuth issuer of clusters with accounts; kept, not used.
     pub oauth_url: String,
@@ -178,7 +171,7 @@ impl Rc {
     }
 }
 
-/// The first conflict between two clusters, in the original client's order of checks.
+/// The first conflict between two clusters.
 fn conflict(old: &Cluster, new: &Cluster) -> Option<RcError> {
     let same = |old: &str, new: &str| !new.is_empty() && old == new;
     if old.name == new.name {

@@ -3,19 +3,11 @@
 
 use controller_api::Role;
 
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::error::{Error, Result};
 
-/// Older controllers know only the cluster key.
-async fn on_app(controller: &Controller, app: &str) -> Result<Role> {
-    match controller.role_on_app(app).await.map_err(Error::from) {
-        Err(error) if error.is_missing_in_app() => Ok(Role::ClusterAdmin),
-        role => role,
-    }
-}
-
 pub(crate) async fn is_cluster_admin(controller: &Controller) -> Result<bool> {
-    Ok(optional(controller.whoami().await)?.is_none_or(|caller| caller.cluster_admin))
+    Ok(controller.whoami().await?.cluster_admin)
 }
 
 /// Fails with a message that begins with `action` unless the user has this role on the app.
@@ -25,7 +17,7 @@ pub(crate) async fn require(
     needed: Role,
     action: &str,
 ) -> Result<()> {
-    let has = on_app(controller, app).await?;
+    let has = controller.role_on_app(app).await?;
     if has >= needed {
         return Ok(());
     }
@@ -39,7 +31,7 @@ pub(crate) async fn hides_values(
     values: impl ExactSizeIterator<Item = &String>,
 ) -> Result<bool> {
     let are_empty = values.len() > 0 && values.into_iter().all(String::is_empty);
-    Ok(are_empty && on_app(controller, app).await? < Role::Deployer)
+    Ok(are_empty && controller.role_on_app(app).await? < Role::Deployer)
 }
 
 pub(crate) fn hidden_values(app: &str) -> String {

@@ -5,7 +5,7 @@ use crate::environment::Environment;
 use crate::git::{Git, Remote};
 use crate::rc::{Cluster, Rc, RcError};
 
-/// Why the app is unknown. The original client defines these messages.
+/// Why the app is unknown.
 #[derive(Debug, thiserror::Error)]
 pub enum TargetError {
     /// Not in a repository, and no option.
@@ -22,7 +22,7 @@ pub enum TargetError {
     ForeignRemote(String),
     /// Several remotes name apps.
     #[error(
-        "error: Multiple apps listed in git remotes, please specify one with the global -a option to disambiguate.\n\n\
+        "multiple apps listed in git remotes, please specify one with the global -a option to disambiguate.\n\n\
          Available Flynn remotes:\n{}", .0.join("\n")
     )]
     ManyApps(Vec<String>),

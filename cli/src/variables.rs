@@ -51,5 +51,5 @@ pub(crate) fn key_value(text: &str) -> Option<(String, String)> {
 /// Parses a `KEY=VALUE` argument whose key is not empty.
 pub(crate) fn parse_variable(text: &str) -> Result<(String, String)> {
     let pair = key_value(text).filter(|(key, _)| !key.is_empty());
-    pair.ok_or_else(|| Error::verbatim(format!("invalid var format: {text:?}")))
+    pair.ok_or_else(|| Error::msg(format!("invalid var format: {text:?}")))
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use controller_api::{App, Artifact, Drain, Release, Role, Route, export as format};
 use serde_json::Value;
 
-use super::{Files, Parts, manifest_of, resources, routes};
+use super::{Parts, download, manifest_of, resources, routes};
 use crate::attached::Output;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
@@ -24,7 +24,7 @@ pub(crate) async fn collect(
 ) -> Result<(App, Parts)> {
     let mut app: Lossless<App> = controller.app_as(name).await?;
     role::require(controller, name, Role::Deployer, "an export").await?;
-    // The client of 0.5.0 would send it, and only a cluster admin may set it.
+    // Only a cluster admin may set it.
     app.value.meta.remove(controller_api::META_CREATED_FROM);
     let mut parts = Parts::new()?;
     parts.add_json(format::APP, &app)?;
@@ -35,15 +35,15 @@ pub(crate) async fn collect(
     for route in serde_json::from_value::<Vec<Route>>(routes).unwrap_or_default() {
         routes::warn_of_missing_secrets(&route, context)?;
     }
-    if let Some(page) = optional(controller.maintenance(name).await)?.and_then(|it| it.page) {
+    if let Some(page) = controller.maintenance(name).await?.page {
         parts.add_json(format::MAINTENANCE_PAGE, &page)?;
     }
-    let schedules = optional(controller.schedules(name).await)?.unwrap_or_default().into_iter();
+    let schedules = controller.schedules(name).await?.into_iter();
     let added: Vec<_> = schedules.filter(|it| !it.from_app_json).map(|it| it.settings).collect();
     if !added.is_empty() {
         parts.add_json(format::SCHEDULES, &added)?;
     }
-    let scaled = optional(controller.scaling(name).await)?.unwrap_or_default().processes;
+    let scaled = controller.scaling(name).await?.processes;
     let policies = BTreeMap::from_iter(scaled.into_iter().map(|it| (it.process_type, it.policy)));
     if !policies.is_empty() {
         parts.add_json(format::SCALING, &policies)?;
@@ -60,7 +60,7 @@ pub(crate) async fn collect(
         if !write_only.is_empty() {
             parts.add_json(format::WRITE_ONLY, &write_only)?;
         }
-        add_release(controller, name, &release, &mut parts, context).await?;
+        add_release(controller, name, &release, &mut parts).await?;
         let (app_of, env) = ((controller, name), &release.value.env);
         resources::export(app_of, env, databases, &mut parts, quiet, context).await?;
     }
@@ -80,7 +80,7 @@ async fn add_drains(
                 "warning: the export lacks any drains of {app}: listing them requires the role admin"
             ));
         }
-        listed => optional(listed)?.unwrap_or_default(),
+        listed => listed?,
     };
     let settings = |Drain { url, format, header_names, has_ca, .. }| serde_json::json!({"url": url, "format": format, "header_names": header_names, "has_ca": has_ca});
     match drains.is_empty() {
@@ -134,7 +134,6 @@ async fn add_release(
     app: &str,
     exported: &Lossless<Release>,
     parts: &mut Parts,
-    context: &mut Context<'_>,
 ) -> Result<()> {
     let release = &exported.value;
     parts.add_json(format::RELEASE, exported)?;
@@ -145,7 +144,7 @@ async fn add_release(
     if !artifacts.is_empty() {
         parts.add_json(format::ARTIFACTS, &artifacts)?;
     }
-    add_layers(controller, app, &artifacts, parts, context).await?;
+    add_layers(controller, app, &artifacts, parts).await?;
     let id = release.id.as_ref().map_or("", |id| id.as_str());
     let formation: Option<Value> = optional(controller.formation_as(app, id).await)?;
     if let Some(formation) = formation {
@@ -159,14 +158,12 @@ async fn add_layers(
     app: &str,
     artifacts: &[Lossless<Artifact>],
     parts: &mut Parts,
-    context: &mut Context<'_>,
 ) -> Result<()> {
     for artifact in artifacts.iter().map(|it| &it.value).filter(|artifact| artifact.is_stored()) {
-        let files = Files::new(controller, app).await?;
         for layer in manifest_of(artifact)?.layers() {
             let name = format::layer_member(layer);
             if !parts.has(&name) {
-                files.download(artifact, layer, &parts.add(&name), context).await?;
+                download(controller, app, artifact, layer, &parts.add(&name)).await?;
             }
         }
     }

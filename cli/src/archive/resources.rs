@@ -29,7 +29,7 @@ pub(crate) async fn export(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let mut found = Vec::new();
-    for resource in optional(controller.app_resources(app).await)?.unwrap_or_default() {
+    for resource in controller.app_resources(app).await? {
         found.push((controller.provider(provider_id(&resource)).await?.name, resource));
     }
     // A default database may be another app's, with copied variables.

@@ -4,18 +4,15 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 
-use controller_api::{App, SavedVolume, Volume, VolumeState};
+use controller_api::{App, SavedVolume, Volume};
 use flate2::read::MultiGzDecoder;
 use futures_util::StreamExt as _;
 use host_api::{CopyPart, VOLUME_IDLE_TIMEOUT, VolumeSet, WarningReader};
 
 use super::Parts;
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-
-const OLD_CLUSTER: &str =
-    "this cluster's version cannot transfer the files of volumes: run `flynn-host update`";
 
 /// Adds the volumes of an app, or of the apps of one group, and prints their warnings. Those on one host show the same
 /// instant. Returns a message for each one that cannot be read, or that changed meanwhile.
@@ -39,11 +36,9 @@ pub(crate) async fn export(
         let mut set = VolumeSet::new(members.iter().map(|(_, _, id)| id.clone()).collect());
         for (owner, at, id) in members.clone() {
             let (saved, parts) = (&mut lists[owner][at], &mut *apps[owner].1);
-            if saved.error.is_none() {
-                match download(controller, saved, &set.part(&id), parts).await {
-                    Ok(trailer) => saved.read_trailer(trailer),
-                    Err(error) => saved.error = Some(error.description()),
-                }
+            match download(controller, saved, &set.part(&id), parts).await {
+                Ok(trailer) => saved.read_trailer(trailer),
+                Err(error) => saved.error = Some(error.description()),
             }
             context.warn(saved.describe_warnings())?;
             match &saved.error {
@@ -67,24 +62,13 @@ pub(crate) async fn export(
     Ok(failures)
 }
 
-/// The app's volumes. Each has an error if the cluster cannot transfer it.
+/// The app's volumes that belong in an export.
 async fn list(controller: &Controller, app: &App) -> Result<Vec<SavedVolume>> {
-    let listed = optional(controller.persistent_volumes(&app.name).await)?;
-    let error = listed.is_none().then(|| OLD_CLUSTER.to_owned());
-    let volumes = match listed {
-        Some(volumes) => volumes,
-        None if app.is_system() => Vec::new(),
-        None => {
-            let mut all = optional(controller.app_volumes(&app.name).await)?.unwrap_or_default();
-            all.retain(|it| !it.delete_on_stop && it.decommissioned_at.is_none());
-            all.retain(|it| it.state != Some(VolumeState::Destroyed));
-            all
-        }
-    };
+    let volumes = controller.persistent_volumes(&app.name).await?;
     // An import puts them on one host, because a process type may have both kinds.
     let shared_in = if volumes.iter().any(Volume::is_shared) { app.name.as_str() } else { "" };
     let (app_name, shared_in) = (app.name.clone(), shared_in.to_owned());
-    let common = SavedVolume { app_name, shared_in, error, ..Default::default() };
+    let common = SavedVolume { app_name, shared_in, ..Default::default() };
     Ok(volumes.into_iter().map(|volume| SavedVolume { volume, ..common.clone() }).collect())
 }
 

@@ -113,9 +113,7 @@ pub(crate) fn find_option<'a>(command: &'a Command, word: &str) -> Option<(&'a A
         let names = |option: &'a Arg| {
             option.get_long().into_iter().chain(option.get_all_aliases().unwrap_or_default())
         };
-        let abbreviated = |option: &&'a Arg| names(option).any(|it| it.starts_with(name));
-        let exact = command.get_arguments().find(|option| names(option).any(|it| it == name));
-        let option = exact.or_else(|| command.get_arguments().find(abbreviated))?;
+        let option = command.get_arguments().find(|option| names(option).any(|it| it == name))?;
         return Some((option, takes_value(option) && name == long));
     }
     let mut letters = word.strip_prefix('-')?.chars();

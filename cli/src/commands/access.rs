@@ -42,7 +42,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Remove { email }) => remove(&email, &controller, &app, context).await,
     };
-    account::explain(result, &controller, "access").await
+    result.map_err(account::explain)
 }
 
 async fn list(

@@ -8,7 +8,6 @@ use kit_terminal::{Table, printable_line};
 
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::render::age;
 
@@ -103,13 +102,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             context.report(args.json, &channel, &text)
         }
         Action::Update { deployments, no_deployments: _, channel } => {
-            let updated = controller
-                .update_alert_channel(app, &channel, AlertChannelUpdate { deployments })
-                .await;
-            let channel = updated.map_err(|error| match error.api() {
-                None if error.is_not_found() => needs_update("alert update"),
-                Some(_) | None => failed(error),
-            })?;
+            let update = AlertChannelUpdate { deployments };
+            let channel =
+                controller.update_alert_channel(app, &channel, update).await.map_err(failed)?;
             let messages =
                 if deployments { "alerts and successful deployments" } else { "only alerts" };
             context.report(args.json, &channel, &format!("Channel {} gets {messages}.", channel.id))
@@ -129,7 +124,7 @@ fn explain(error: ClientError, prefix: &str) -> Error {
         Some(ErrorCode::ObjectNotFound) => {
             Error::msg("alert channel not found").hint(format!("`{prefix}` lists the channels"))
         }
-        _ => Error::requiring("alerts", error),
+        _ => error.into(),
     }
 }
 

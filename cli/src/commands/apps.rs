@@ -4,7 +4,6 @@ use controller_api::{AppStatus, AppStatusFilter};
 use kit_terminal::Table;
 
 use crate::app::{describe_problem, describe_state, web_url};
-use crate::connection::optional;
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
@@ -20,12 +19,8 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let cluster = context.target()?.cluster;
     let controller = context.connect(&cluster)?;
-    // Older controllers report no states.
-    if context.is_terminal()
-        && !args.json
-        && let Some(mut list) =
-            optional(controller.app_statuses(&AppStatusFilter::default()).await)?
-    {
+    if context.is_terminal() && !args.json {
+        let mut list = controller.app_statuses(&AppStatusFilter::default()).await?;
         let system = AppStatusFilter { system: true, ..AppStatusFilter::default() };
         let system = controller.app_statuses(&system).await?.apps;
         let (troubled, healthy): (Vec<_>, Vec<_>) =

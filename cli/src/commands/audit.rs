@@ -4,7 +4,6 @@ use controller_api::{AuditEntry, AuditFilter};
 use serde_json::Value;
 
 use crate::context::Context;
-use crate::deploy::requested;
 use crate::error::{Error, Result};
 
 /// The most entries in one response.
@@ -46,7 +45,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     while entries.len() < wanted {
         let count = PAGE.min(wanted - entries.len());
         filter.count = i64::try_from(count).ok();
-        let page = controller.audit_entries(&filter).await.map_err(requested::explain)?;
+        let page = controller.audit_entries(&filter).await?;
         let is_last = page.len() < count;
         filter.before_id = page.last().map(|entry| entry.id);
         entries.extend(page);
@@ -74,8 +73,7 @@ fn detail(entry: &AuditEntry) -> String {
 }
 
 async fn verify(args: &Args, context: &mut Context<'_>) -> Result<()> {
-    let result = context.controller()?.verify_audit_log(args.checkpoint.as_deref()).await;
-    let result = result.map_err(requested::explain)?;
+    let result = context.controller()?.verify_audit_log(args.checkpoint.as_deref()).await?;
     if args.json {
         context.json(&result)?;
     }

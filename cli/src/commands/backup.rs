@@ -5,12 +5,12 @@ mod create;
 use chrono::{DateTime, Utc};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use controller_api::{
-    BackupPart, ClientError, DeletedSource, OperationStatus, Restore, RestoreKind, RestoreRequest,
+    BackupPart, DeletedSource, OperationStatus, Restore, RestoreKind, RestoreRequest,
     RestoreSetting, StoredBackup, Timestamp,
 };
 use kit_ids::OperationId;
 
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::render::{self, age, precise_time, size};
@@ -120,7 +120,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     match action {
         None => {
             let (kind, name) = source(project.as_deref(), context)?;
-            let backups = controller.stored_backups(kind, &name).await.map_err(failed)?;
+            let backups = controller.stored_backups(kind, &name).await?;
             if backups.is_empty() && !json {
                 return context.stderr(no_backups(kind, &name).description());
             }
@@ -138,7 +138,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             Err(Error::msg("flynn backup deleted takes neither -a nor -p"))
         }
         Some(Action::Deleted) => {
-            list_deleted(controller.deleted_in_backups().await.map_err(failed)?, json, context)
+            list_deleted(controller.deleted_in_backups().await?, json, context)
         }
         Some(Action::Restore(args)) => {
             let (kind, name) = source(project.as_deref(), context)?;
@@ -149,7 +149,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 .hint("run `flynn backup restores undo <id>`"))
         }
         Some(Action::Restores { action: Some(RestoresAction::Undo(args)), .. }) => {
-            let restore = controller.find_restore(&args.id).await.map_err(failed)?;
+            let restore = controller.find_restore(&args.id).await?;
             if project.is_some() || context.names_app {
                 let (kind, name) = source(project.as_deref(), context)?;
                 if (kind, &name) != (restore.kind, &restore.target) {
@@ -161,11 +161,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             undo(&controller, &restore, &args, json, context).await
         }
         Some(Action::Restores { id: Some(id), .. }) => {
-            let restore = controller.find_restore(&id).await.map_err(failed)?;
+            let restore = controller.find_restore(&id).await?;
             follow(&controller, restore, json, context).await
         }
         Some(Action::Restores { id: None, .. }) => {
-            let mut restores = controller.restores().await.map_err(failed)?;
+            let mut restores = controller.restores().await?;
             if project.is_some() || context.names_app {
                 let (kind, name) = source(project.as_deref(), context)?;
                 restores.retain(|it| it.kind == kind && (it.source == name || it.target == name));
@@ -272,7 +272,7 @@ async fn restore(
     } else if !args.yes && !json && context.environment.reads_from_terminal {
         offer_newer_data(controller, &request, context).await?;
     }
-    let started = controller.start_restore(&request).await.map_err(failed)?;
+    let started = controller.start_restore(&request).await?;
     wait(controller, started, args.detach, json, context).await
 }
 
@@ -299,8 +299,7 @@ async fn undo(
             return Err(Error::msg("nothing was changed"));
         }
     }
-    let started = controller.undo_restore(id).await;
-    let started = started.map_err(|error| Error::requiring("undoing restores", error))?;
+    let started = controller.undo_restore(id).await?;
     wait(controller, started, args.detach, json, context).await
 }
 
@@ -334,7 +333,7 @@ async fn confirm(
     context: &mut Context<'_>,
 ) -> Result<Timestamp> {
     let RestoreRequest { kind, source, from, only, .. } = request;
-    let backups = controller.stored_backups(*kind, source).await.map_err(failed)?;
+    let backups = controller.stored_backups(*kind, source).await?;
     let found = backups.iter().find(|backup| from.is_none_or(|from| backup.time <= from));
     let backup = found.ok_or_else(|| match backups.last() {
         Some(oldest) => Error::msg(format!(
@@ -368,7 +367,7 @@ async fn list_reset_variables(
 ) -> Result<()> {
     let request = RestoreRequest { from: Some(backup.time), ..request.clone() };
     let reset = match backup.parts {
-        Some(_) => controller.preview_restore(&request).await.map_err(failed)?.reset_variables,
+        Some(_) => controller.preview_restore(&request).await?.reset_variables,
         None => None,
     };
     let Some(mut reset) = reset else {
@@ -389,8 +388,10 @@ async fn offer_newer_data(
     request: &RestoreRequest,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let preview = optional(controller.preview_restore(request).await)?;
-    let Some(preview) = preview.filter(|it| !it.newer_data.is_empty()) else { return Ok(()) };
+    let preview = controller.preview_restore(request).await?;
+    if preview.newer_data.is_empty() {
+        return Ok(());
+    }
     preview.newer_data.iter().try_for_each(|line| context.stdout(line))?;
     match context.confirm(&format!("Restore the backup of {}?", precise_time(preview.from)))? {
         true => Ok(()),
@@ -422,10 +423,6 @@ async fn follow(
         "Restored {data}the {kind} {source}{copy} from the backup of {}.",
         precise_time(from)
     ))
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::requiring("restoring single apps", error)
 }
 
 /// The controller does not say why, so that other teams learn nothing about the name.

@@ -56,9 +56,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             context.report(args.json, &build, &format!("Canceled build {}.", build.number))
         }
         (Some(Action::ClearCache), None) => {
-            let cleared = controller.clear_build_cache(&app).await;
-            let cleared =
-                cleared.map_err(|error| Error::requiring("clearing build caches", error))?;
+            let cleared = controller.clear_build_cache(&app).await?;
             let text = match cleared.existed {
                 true => format!("Cleared the build cache of {app}."),
                 false => format!("{app} has no build cache."),

@@ -6,7 +6,7 @@ use controller_api::{CommandCheck, HealthCheck, ProcessSettings, RunSettingsChan
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::deploy::requested;
+use crate::deploy::{self, requested};
 use crate::error::Result;
 use crate::render::go_duration;
 use crate::words::parse_command;
@@ -130,7 +130,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             None => controller.set_check(&app, &name, check.as_ref()).await,
         }
     };
-    let deployment = requested::send(&controller, &app, context, request).await?;
+    let deployment = deploy::send_when_idle(&controller, &app, context, request).await?;
     let check = check.as_ref().map_or_else(|| "the default".to_owned(), describe);
     let state = format!("the health check of {name} is {check}{}", describe_restart(restart_after));
     requested::finish_change(&controller, &app, deployment, &state, context).await

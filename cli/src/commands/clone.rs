@@ -46,8 +46,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let request = CloneRequest { with_data, with, ..CloneRequest::new(kind, &source, &name) };
     let controller = context.controller()?;
-    let started = controller.start_clone(&request).await;
-    let started = started.map_err(|error| Error::requiring("`flynn clone`", error))?;
+    let started = controller.start_clone(&request).await?;
     if detach {
         let id = &started.id;
         context.stderr(format!("To follow it, run `flynn operation {id}`."))?;

@@ -63,7 +63,7 @@ impl FromArgMatches for Args {
 #[command(override_usage = "flynn compose [-f <file>]... [-p <project>] <command> [options]")]
 struct Declared {
     /// Name of the project (default: COMPOSE_PROJECT_NAME, the file's name key, or the directory's name)
-    #[arg(short, long = "project", aliases = ["project-name", "project-"], global = true, value_name = "project")]
+    #[arg(short, long = "project", alias = "project-name", global = true, value_name = "project")]
     project_name: Option<String>,
     #[command(flatten)]
     files: FileArgs,

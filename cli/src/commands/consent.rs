@@ -22,18 +22,23 @@ enum Action {
     /// Accept a risk. The refusal shows the arguments
     #[command(after_help = risks())]
     Add {
-        /// The name of the risk
-        #[arg(value_parser = risk_parser(), hide_possible_values = true)]
-        risk: Risk,
+        #[command(flatten)]
+        name: RiskName,
         /// What exactly is accepted, if the refusal names it
         subject: Option<String>,
     },
     /// Remove the consents to a risk. What is running is not changed
     Remove {
-        /// The name of the risk
-        #[arg(value_parser = risk_parser(), hide_possible_values = true)]
-        risk: Risk,
+        #[command(flatten)]
+        name: RiskName,
     },
+}
+
+#[derive(Debug, clap::Args)]
+struct RiskName {
+    /// The name of the risk
+    #[arg(value_parser = risk_parser(), hide_possible_values = true)]
+    risk: Risk,
 }
 
 fn risk_parser() -> impl TypedValueParser<Value = Risk> {
@@ -61,13 +66,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 [consent.risk.to_string(), consent.subject, consent.author, age(consent.created_at)]
             })
         }
-        Some(Action::Add { risk, subject }) => {
+        Some(Action::Add { name: RiskName { risk }, subject }) => {
             let consent = controller.add_consent(&app, risk, &subject.unwrap_or_default()).await?;
             let limit = if risk.is_single_use() { ", for one use within a day" } else { "" };
             let text = format!("Accepted for {app}{limit}: {consent}. {}.", risk.description());
             context.report(args.json, &consent, &text)
         }
-        Some(Action::Remove { risk }) => {
+        Some(Action::Remove { name: RiskName { risk } }) => {
             let removed = controller.remove_consent(&app, risk).await?;
             context.report(args.json, &removed, &format!("Removed the consent to {risk}."))
         }

@@ -2,10 +2,10 @@
 
 use controller_api::{App, RouteSummary};
 
-use crate::app::{self, check_name, checked_team};
+use crate::app::{self, check_name};
 use crate::connection::connect;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Create an app; a name is generated if none is given
 #[derive(Debug, clap::Parser)]
@@ -47,16 +47,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
                 .stderr("App not created: choose another remote with -r, or none with -r ''");
         }
     }
-    let team = checked_team(&controller, args.team).await?;
-    if args.private {
-        app::require_groups(&controller, "create --private").await?;
-    }
+    let team = args.team.unwrap_or_default();
     let app = App { team, private: args.private, ..App::named(&name) };
-    let app = controller.create_app(&app).await.map_err(|error| {
-        // A reserved name is a conflict. The message for a name in use is the original's.
-        let is_reserved = error.api_code() == Some(kit_http::ErrorCode::Conflict);
-        if is_reserved { Error::from(error).plain() } else { error.into() }
-    })?;
+    let app = controller.create_app(&app).await?;
     if wants_remote && !cluster.git_url.is_empty() {
         git.set_remote(&args.remote, &format!("{}/{}.git", cluster.git_url, app.name))?;
     }

@@ -4,9 +4,7 @@ use controller_api::REASON_ADMIN_EXISTS;
 use kit_http::ApiError;
 
 use crate::browser::print_and_open;
-use crate::connection::is_missing;
 use crate::context::Context;
-use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::render::time;
 
@@ -22,10 +20,7 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    let url = match controller.dashboard().await {
-        Err(error) if is_missing(&error) => return Err(needs_update("dashboard")),
-        found => found?.url.ok_or_else(no_dashboard)?,
-    };
+    let url = controller.dashboard().await?.url.ok_or_else(no_dashboard)?;
     if !args.setup {
         return print_and_open(&format!("{url}/"), context).await;
     }

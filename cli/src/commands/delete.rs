@@ -6,7 +6,7 @@ use controller_api::{AppDeletion, AppDeletionEvent, AppInfo, EventFilter, EventT
 use tokio::time::Instant;
 
 use crate::app::{describe_resource, describe_volume};
-use crate::connection::{Controller, Events, connect, optional, optional_in_app};
+use crate::connection::{Controller, Events, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -40,16 +40,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    if let Some(info) = optional_in_app(controller.app_info(&app).await)? {
-        // Older clusters have no previews.
-        let previews = optional(controller.previews(&app).await)?.unwrap_or_default();
-        let previews: Vec<_> = previews.into_iter().filter_map(|preview| preview.app).collect();
-        let has_data =
-            !(info.resources.is_empty() && info.volumes.is_empty() && previews.is_empty());
-        // The controller refuses to delete a system app, and says why.
-        if !info.app.is_system() && (!args.yes || has_data || !info.dependent_routes.is_empty()) {
-            context.stderr(consequences(&info, &previews))?;
-        }
+    let info = controller.app_info(&app).await?;
+    let previews = controller.previews(&app).await?;
+    let previews: Vec<_> = previews.into_iter().filter_map(|preview| preview.app).collect();
+    let has_data = !(info.resources.is_empty() && info.volumes.is_empty() && previews.is_empty());
+    // The controller refuses to delete a system app, and says why.
+    if !info.app.is_system() && (!args.yes || has_data || !info.dependent_routes.is_empty()) {
+        context.stderr(consequences(&info, &previews))?;
     }
     if !args.yes
         && !context.confirm(&format!("Are you sure you want to delete the app {app:?}?"))?
@@ -120,7 +117,7 @@ async fn delete(controller: &Controller, app: &str) -> Result<AppDeletion> {
     let mut events = Events::open(controller, &filter, false).await?;
     controller.delete_app(app).await?;
     let event = events.next(Instant::now() + TIMEOUT).await?;
-    let event = event.ok_or_else(|| Error::verbatim("timed out waiting for app deletion"))?;
+    let event = event.ok_or_else(|| Error::msg("timed out waiting for app deletion"))?;
     let result: AppDeletionEvent =
         event.data_as().map_err(Error::about("invalid deletion event"))?;
     if result.error.is_empty() {

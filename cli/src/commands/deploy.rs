@@ -10,7 +10,7 @@ use registry_api::{META_DIGEST, META_IMAGE, META_SERVER, entrypoint};
 use crate::connection::optional;
 use crate::context::Context;
 use crate::deploy::build::{self, follow_queued, push};
-use crate::deploy::{self, kept, requested};
+use crate::deploy::{self, kept};
 use crate::error::{Error, Result};
 use crate::image::{Image, cluster_platform};
 use crate::role;
@@ -104,22 +104,14 @@ async fn queue_build(args: Args, context: &mut Context<'_>) -> Result<()> {
         new.git = Some(git);
     }
     let archive = args.archive.map(|file| read_archive(&file, context)).transpose()?;
-    // Older clusters have only the endpoints without a setup.
+    // A setup carries its archive in JSON, at twice the size.
     let queued = match (archive, setup == AppSetup::default()) {
         (Some(tar), true) => controller.create_build_from_archive(&app, tar.into()).await.map(Some),
         (None, true) => controller.create_build(&app, &new).await.map(Some),
         (archive, false) => {
             setup.build = archive.is_none().then_some(new);
             setup.archive = archive.map(hex::encode);
-            match controller.set_up_app(&app, &setup).await {
-                Err(error) if error.is_not_found() && error.missing_kind().is_none() => {
-                    let text = "this cluster's version cannot set a directory, variables or databases with a build";
-                    return Err(Error::msg(text).hint(
-                        "update the cluster, or first run `flynn env set` and `flynn resource add`",
-                    ));
-                }
-                result => result,
-            }
+            controller.set_up_app(&app, &setup).await
         }
     };
     let queued = queued.map_err(build::failed)?;
@@ -177,7 +169,7 @@ async fn upload(args: &Args, reference: &str, context: &mut Context<'_>) -> Resu
     }
     let request = NewBuildDeployment { build, ..NewBuildDeployment::default() };
     let send = || controller.deploy_build(&name, &request);
-    let started = requested::send(&controller, &name, context, send).await?;
+    let started = deploy::send_when_idle(&controller, &name, context, send).await?;
     if let Some(note) = started.server_note.as_ref().filter(|_| !args.no_web) {
         context.stderr(note)?;
     }

@@ -1,11 +1,11 @@
 //! `flynn deploy-hook`: manages the secret URL that deploys an app.
 
-use controller_api::{ClientError, DeployHook};
+use controller_api::DeployHook;
 use kit_terminal::printable_line;
 
 use crate::arguments::options::WithJson;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::render::age;
 
 pub(crate) type Args = WithJson<Action>;
@@ -27,7 +27,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let issued = match args.action.unwrap_or(Action::Show) {
         Action::Show => {
-            return match controller.deploy_hook(&app).await.map_err(failed)? {
+            return match controller.deploy_hook(&app).await? {
                 hook if args.json => context.json(&hook),
                 Some(hook) => show(&hook, &app, context),
                 None => context.stderr(format!(
@@ -36,11 +36,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             };
         }
         Action::Remove => {
-            controller.remove_deploy_hook(&app).await.map_err(failed)?;
+            controller.remove_deploy_hook(&app).await?;
             return context.stderr(format!("Removed the deploy hook of {app}."));
         }
-        Action::Create => controller.create_deploy_hook(&app).await.map_err(failed)?,
-        Action::Rotate => controller.rotate_deploy_hook(&app).await.map_err(failed)?,
+        Action::Create => controller.create_deploy_hook(&app).await?,
+        Action::Rotate => controller.rotate_deploy_hook(&app).await?,
     };
     if args.json {
         return context.json(&issued);
@@ -63,8 +63,4 @@ fn show(hook: &DeployHook, app: &str, context: &mut Context<'_>) -> Result<()> {
     context.stderr(format!(
         "warning: the hook is refused, because {creator} can no longer deploy. Run `flynn -a {app} deploy-hook rotate`."
     ))
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::requiring("`flynn deploy-hook`", error)
 }

@@ -148,7 +148,7 @@ async fn app(context: &Context<'_>) -> Result<App> {
 
 fn number(what: &str, text: &str) -> Result<i32> {
     text.parse().map_err(|_| {
-        Error::verbatim(format!("error parsing {what} {text:?}: expected an integer"))
+        Error::msg(format!("invalid {what} {text:?}: expected an integer"))
             .hint(format!("for example `flynn deployment {what} 120`"))
     })
 }

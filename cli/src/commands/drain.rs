@@ -6,7 +6,6 @@ use controller_api::{DRAIN_FORMATS, Drain, NewDrain};
 use kit_terminal::Table;
 
 use crate::context::Context;
-use crate::error::requests::drain_failed;
 use crate::error::{Error, Result};
 use crate::receiver::read_url_and_headers;
 use crate::render::age;
@@ -55,12 +54,12 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let app = app.as_deref();
     match args.action {
         None => {
-            let drains = controller.drains(app).await.map_err(drain_failed)?;
+            let drains = controller.drains(app).await?;
             if args.json { context.json(&drains) } else { list(&drains, context) }
         }
         Some(Action::Add(add)) => {
             let new = read(add, context)?;
-            let drain = controller.create_drain(app, &new).await.map_err(drain_failed)?;
+            let drain = controller.create_drain(app, &new).await?;
             // Some services receive Logplex at such a path, so it does not select the format.
             if new.format.is_none() && new.url.ends_with("/v1/logs") {
                 context.stderr("warning: if this is an OTLP receiver, remove the drain and add it with --format otlp")?;
@@ -73,9 +72,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             warn(std::slice::from_ref(&drain), context)
         }
         Some(Action::Remove { drain }) => {
-            let drains = controller.drains(app).await.map_err(drain_failed)?;
+            let drains = controller.drains(app).await?;
             let id = &select(&drains, &drain)?.id;
-            let removed = controller.delete_drain(app, id).await.map_err(drain_failed)?;
+            let removed = controller.delete_drain(app, id).await?;
             context.report(args.json, &removed, &format!("Removed drain {id} to {}.", removed.url))
         }
     }

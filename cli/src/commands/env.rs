@@ -174,7 +174,7 @@ async fn list(
 async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let Some(release) = deploy::current(&controller, &app).await? else {
-        return Err(Error::verbatim("no app release found"));
+        return Err(Error::msg("no app release found"));
     };
     let vars = effective_env(&release, process_type)?;
     if role::hides_values(&controller, &app, vars.values()).await? {
@@ -183,10 +183,9 @@ async fn get(process_type: Option<&str>, var: &str, context: &mut Context<'_>) -
     match vars.get(var) {
         Some(value) if write_only::has_placeholder(value) => Err(write_only_error(var)),
         Some(value) => context.print_values(&format!("{value}\n")),
-        None => Err(Error::verbatim(format!(
-            "var {var:?} not found in release {:?}",
-            release_id(&release)
-        ))),
+        None => {
+            Err(Error::msg(format!("var {var:?} not found in release {:?}", release_id(&release))))
+        }
     }
 }
 
@@ -196,9 +195,7 @@ fn effective_env(release: &Release, process_type: Option<&str>) -> Result<Vars> 
     if let Some(name) = process_type {
         let Some(process) = release.processes.get(name) else {
             let id = release_id(release);
-            return Err(Error::verbatim(format!(
-                "process type {name:?} not found in release {id}"
-            )));
+            return Err(Error::msg(format!("process type {name:?} not found in release {id}")));
         };
         vars.extend(process.env.clone());
     }
@@ -225,12 +222,7 @@ async fn send(change: &EnvChange, context: &mut Context<'_>) -> Result<()> {
     let old = deploy::current(&controller, &app).await;
     let changed =
         deploy::request(&controller, &app, context, || controller.change_env(&app, change));
-    let changed = changed.await.map_err(|error| match error.invalid_field() {
-        // The original client defines this message.
-        Some("process") => Error::verbatim(error.plain().to_string()),
-        Some(_) => error,
-        None => error.plain_if_invalid(),
-    })?;
+    let changed = changed.await?;
     if changed.unchanged {
         return Ok(());
     }

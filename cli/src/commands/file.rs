@@ -9,7 +9,7 @@ use kit_units::format_size;
 
 use crate::arguments::options::Listing;
 use crate::context::{Context, write_all};
-use crate::deploy::{self, requested};
+use crate::deploy;
 use crate::error::{Error, Result};
 
 pub(crate) type Args = Listing<Action>;
@@ -58,14 +58,13 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let (controller, app) = context.controller_and_app()?;
     let send = || controller.change_files(&app, &change);
-    let change = deploy::send_when_idle(&controller, &app, context, send).await;
-    let change = change.map_err(Error::plain_if_invalid)?;
+    let change = deploy::send_when_idle(&controller, &app, context, send).await?;
     deploy::finish_change(&controller, &app, &change, context).await
 }
 
 async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let files = controller.files(&app).await.map_err(requested::explain)?;
+    let files = controller.files(&app).await?;
     if json {
         let files = files.into_iter().map(|file| ReleaseFile { content: Vec::new(), ..file });
         return context.json(&Vec::from_iter(files));
@@ -86,7 +85,7 @@ async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
 
 async fn show(path: &str, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let files = controller.files(&app).await.map_err(requested::explain)?;
+    let files = controller.files(&app).await?;
     let file = files.into_iter().find(|file| file.path == path).ok_or_else(|| {
         Error::msg(format!("{app} has no file {path:?}"))
             .hint(format!("list its files with `flynn -a {app} file`"))

@@ -261,7 +261,7 @@ async fn github_apps(
         None if error.is_not_found() => {
             Error::msg(format!("team {team:?} not found")).hint("`flynn team` lists your teams")
         }
-        Some(_) | None => Error::from(error).plain(),
+        Some(_) | None => Error::from(error),
     };
     if let Some(id) = remove {
         controller.remove_github_app(team, id).await.map_err(failed)?;

@@ -3,7 +3,7 @@
 use controller_api::{Group, MembershipChange, MembershipUpdate, NewGroup};
 use kit_terminal::Table;
 
-use crate::app::{describe_group, require_groups};
+use crate::app::describe_group;
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
@@ -52,15 +52,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             .hint("`flynn info` shows the group of an app"));
     }
     let controller = context.controller()?;
-    let result = dispatch(args, &controller, context).await;
-    match result {
-        Err(error) if error.is_missing() => {
-            require_groups(&controller, "group").await?;
-            Err(error)
-        }
-        Err(error @ Error::Controller(_)) if !error.is_unauthorized() => Err(error.plain()),
-        other => other,
-    }
+    dispatch(args, &controller, context).await
 }
 
 async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {

@@ -4,7 +4,7 @@ use controller_api::{HostAliasesChange, host_aliases};
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::deploy::{self, requested};
+use crate::deploy;
 use crate::error::Result;
 
 pub(crate) type Args = Listing<Action>;
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     }
     let (controller, app) = context.controller_and_app()?;
     let request = || controller.change_host_aliases(&app, &change);
-    let changed = requested::send(&controller, &app, context, request).await?;
+    let changed = deploy::send_when_idle(&controller, &app, context, request).await?;
     deploy::finish_change(&controller, &app, &changed, context).await
 }
 

@@ -49,9 +49,6 @@ pub(crate) struct Args {
     /// With --heroku, show what would be copied, and create nothing
     #[arg(long, requires = "heroku", conflicts_with_all = ["file", "routes", "no_volumes"])]
     dry_run: bool,
-    /// Ignored: a database is restored in one transaction. Accepted for existing scripts
-    #[arg(short, long, hide = true)]
-    jobs: Option<u32>,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
@@ -101,7 +98,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 fn read(file: Option<String>, context: &mut Context<'_>) -> Result<Parts> {
     let Some(file) = file else { return Parts::read(&mut *context.streams.input) };
     let opened = File::open(context.environment.directory.join(file));
-    let failed = |error| Error::verbatim(format!("error opening export file: {error}"));
+    let failed = |error| Error::msg(format!("cannot open the export: {error}"));
     Parts::read(opened.map_err(failed)?)
 }
 
@@ -121,7 +118,7 @@ fn read_services(parts: &Parts, project: &Project) -> Result<Vec<Parts>> {
 /// Adds the paths of the archive's files to `paths`, in their order.
 fn describe(parts: &Parts, no_volumes: bool, paths: &mut Vec<PathBuf>) -> Result<AppArchive> {
     if !parts.has(export::APP) {
-        return Err(Error::verbatim("missing app.json"));
+        return Err(Error::msg("missing app.json"));
     }
     let mut archive = AppArchive::default();
     for name in &parts.names {
@@ -159,12 +156,8 @@ async fn upload(
         .inspect_ok(move |chunk| counter.add(chunk.len()));
     let send = async {
         controller.start_import(request, bytes).await.map_err(|error| {
-            if error.is_not_found() && error.api().is_none() {
-                return Error::unsupported("this client's `flynn import`")
-                    .hint("or import with the client of the cluster's version");
-            }
             let is_taken = error.api_code() == Some(kit_http::ErrorCode::ObjectExists);
-            let error = Error::requiring("`flynn import`", error);
+            let error = Error::from(error);
             if is_taken { error.hint("use -n NAME") } else { error }
         })
     };

@@ -5,10 +5,9 @@ use kit_terminal::Table;
 use registry_api::META_IMAGE;
 
 use crate::app::{self, describe_resource, describe_volume, web_url};
-use crate::connection::{Controller, connect, optional, optional_in_app};
+use crate::connection::connect;
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::needs_update;
 
 /// Show an app's state, URLs, release, processes, databases, domains and volumes
 #[derive(Debug, clap::Parser)]
@@ -22,36 +21,21 @@ pub(crate) struct Args {
 struct InfoWithState {
     #[serde(flatten)]
     info: AppInfo,
-    /// Older controllers report no state.
-    state: Option<String>,
+    state: String,
 }
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    // Older controllers have no summary.
-    let summary = optional_in_app(controller.app_info(&app).await)?;
-    let is_complete = summary.is_some();
-    let info = match summary {
-        Some(info) if args.json => {
-            let status = optional(controller.app_status(&app).await)?;
-            let state = status.as_ref().map(app::describe_state);
-            return context.json(&InfoWithState { info, state });
-        }
-        Some(info) => info,
-        None => {
-            let basics = fetch_basics(&controller, &app).await?;
-            if args.json {
-                return Err(needs_update("info --json"));
-            }
-            basics
-        }
-    };
+    let info = controller.app_info(&app).await?;
+    if args.json {
+        let state = app::describe_state(&controller.app_status(&app).await?);
+        return context.json(&InfoWithState { info, state });
+    }
     let mut table = Table::new();
-    if context.is_terminal()
-        && let Some(status) = optional(controller.app_status(&app).await)?
-    {
+    if context.is_terminal() {
+        let status = controller.app_status(&app).await?;
         table.row(["State:".to_owned(), app::describe_state(&status)]);
         for problem in &status.problems {
             table.row(["Problem:".to_owned(), app::describe_problem(problem)]);
@@ -78,18 +62,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     // Two tables, so that the lines that scripts read keep their alignment.
     context.stdout(format!("=== {name}"))?;
     context.table(&table)?;
-    if is_complete { context.print(&format!("\n{}", details(&info))) } else { Ok(()) }
-}
-
-/// The app with its release and routes, from endpoints that every controller has.
-async fn fetch_basics(controller: &Controller, app: &str) -> Result<AppInfo> {
-    Ok(AppInfo {
-        app: controller.app(app).await?,
-        release: optional(controller.app_release(app).await)?,
-        // The other rows are printed even if the routes cannot be listed.
-        routes: controller.app_routes(app).await.iter().flatten().map(RouteSummary::from).collect(),
-        ..AppInfo::default()
-    })
+    context.print(&format!("\n{}", details(&info)))
 }
 
 fn details(info: &AppInfo) -> String {

@@ -22,11 +22,11 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             Ok(()) => context.stderr(format!("Job {job} killed."))?,
             Err(error) => {
                 failed = true;
-                let why = context.cause(error).description();
-                let text = format!("ERROR: could not kill job {job}: {why}");
-                context.print_error(&Error::verbatim(text))?;
+                let why = Error::from(error).description();
+                let text = format!("could not kill job {job}: {why}");
+                context.print_error(&Error::msg(text))?;
             }
         }
     }
-    if failed { Err(Error::verbatim("Could not kill all jobs.")) } else { Ok(()) }
+    if failed { Err(Error::msg("could not kill all jobs")) } else { Ok(()) }
 }

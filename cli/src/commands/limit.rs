@@ -52,7 +52,7 @@ async fn list(process_type: Option<&str>, json: bool, context: &mut Context<'_>)
         return if json { context.json(&serde_json::Map::new()) } else { Ok(()) };
     };
     if let Some(name) = process_type.filter(|name| !release.processes.contains_key(*name)) {
-        return Err(Error::verbatim(format!("unknown process type {name:?}")));
+        return Err(Error::msg(format!("unknown process type {name:?}")));
     }
     let all = release.processes.iter().map(|(name, process)| (name.as_str(), &process.resources));
     let shown: BTreeMap<_, _> =

@@ -34,8 +34,7 @@ pub(crate) struct Args {
     #[arg(short, long)]
     follow: bool,
     /// Show only lines from this job
-    // The aliases keep abbreviations that newer options have made ambiguous.
-    #[arg(short, long, alias = "j")]
+    #[arg(short, long)]
     job: Option<String>,
     /// Show at most this many lines
     #[arg(short, long, allow_hyphen_values = true)]
@@ -44,13 +43,13 @@ pub(crate) struct Args {
     #[arg(short, long)]
     raw_output: bool,
     /// Send the app's stderr lines to stderr
-    #[arg(short, long, alias = "s")]
+    #[arg(short, long)]
     split_stderr: bool,
     /// Show only lines from this process type; empty for one-off jobs
     #[arg(short = 't', long)]
     process_type: Option<String>,
     /// Also show messages from the container's init process, on stderr
-    #[arg(short, long, alias = "i")]
+    #[arg(short, long)]
     init: bool,
     /// Show the app's lines, Flynn's lines about deployments and jobs, or all; by default all, but the app's with -t, -j or -r
     #[arg(long, value_parser = ["app", "flynn", "all"])]
@@ -157,10 +156,6 @@ impl LogStream {
         message: &Message,
         context: &mut Context<'_>,
     ) -> Result<()> {
-        // Older controllers ignore the requested source.
-        if self.args.source.as_ref().is_some_and(|only| only != "all" && *only != message.source) {
-            return Ok(());
-        }
         if !self.args.matches(message) {
             return Ok(());
         }

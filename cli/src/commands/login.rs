@@ -1,5 +1,5 @@
 //! `flynn login`: gets a session or a CI job's deploy token, and stores it as the cluster's key in the config file.
-//! Older clients and git's credential helper therefore use it too.
+//! Git's credential helper therefore uses it too.
 
 mod browser;
 mod ci;
@@ -11,7 +11,7 @@ use self::entry::Entry;
 use crate::account::credentials::Credentials;
 use crate::account::link::Link;
 use crate::account::{self, role_on};
-use crate::connection::{Controller, connect};
+use crate::connection::{Controller, connect_to_any_version};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::git::setup::configure_git;
@@ -89,7 +89,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (cluster, previous) = entry.save(key, context)?;
     if previous.has_token() && previous.key != cluster.key {
         // The previous session may have expired, or be a token that others use too.
-        drop(connect(&previous)?.logout().await);
+        drop(connect_to_any_version(&previous)?.logout().await);
     }
     context.stderr(format!("Logged in to cluster {:?} as {name}.", cluster.name))?;
     if context.environment.token.is_some() {
@@ -139,7 +139,8 @@ async fn choose_method(args: &Args, entry: &Entry, context: &mut Context<'_>) ->
 /// Takes a copy of the entry, because the pin of a link that is entered later comes before the default pin.
 async fn requires_sso(mut entry: Entry, context: &Context<'_>) -> Result<bool> {
     entry.default_pin(context.environment);
-    Ok(browser::is_required(&connect(&Cluster { key: String::new(), ..entry.cluster })?).await)
+    let anonymous = Cluster { key: String::new(), ..entry.cluster };
+    Ok(browser::is_required(&connect_to_any_version(&anonymous)?).await)
 }
 
 /// Whether an invitation is accepted with a session instead of a password. A reset link never is.
@@ -164,7 +165,7 @@ async fn authenticate(
     cluster: &Cluster,
     context: &mut Context<'_>,
 ) -> Result<(String, String)> {
-    let (controller, credentials) = (connect(cluster)?, &args.credentials);
+    let (controller, credentials) = (connect_to_any_version(cluster)?, &args.credentials);
     let issued = match method {
         Method::Browser => browser::log_in(&controller, context).await?,
         Method::CiJob { app } => {
@@ -173,7 +174,8 @@ async fn authenticate(
         }
         Method::Invitation(link) if is_claimed(link, args, &controller).await? => {
             let issued = browser::log_in(&controller, context).await?;
-            let session = connect(&Cluster { key: issued.secret.clone(), ..cluster.clone() })?;
+            let session =
+                connect_to_any_version(&Cluster { key: issued.secret.clone(), ..cluster.clone() })?;
             if let Err(error) = session.claim_invitation(&link.code).await {
                 drop(session.logout().await);
                 return Err(error.into());
@@ -189,7 +191,7 @@ async fn authenticate(
                 ))
                 .hint("for the cluster key, use `flynn cluster add`"));
             }
-            let caller = connect(&cluster)?.whoami().await?;
+            let caller = connect_to_any_version(&cluster)?.whoami().await?;
             return Ok((cluster.key, caller.name));
         }
         Method::Password { email } => {
@@ -246,14 +248,9 @@ fn session_name() -> Option<String> {
 
 fn explain(error: Error, method: &Method, cluster: &Cluster) -> Error {
     let Error::Controller(cause) = &error else { return error };
-    // Older controllers refuse every request without the cluster key, and give no reason.
-    if cause.api().is_none() && (error.is_unauthorized() || cause.is_not_found()) {
-        return Error::msg("this cluster's version does not support accounts")
-            .hint("update it with `flynn-host update`, or use `flynn cluster add` with its key");
-    }
     if cause.api().and_then(|it| it.reason()) == Some(REASON_SSO_REQUIRED) {
         let link = if matches!(method, Method::Invitation(_)) { " 'LINK'" } else { "" };
-        return error.plain().hint(format!("run `flynn login --browser{link}`"));
+        return error.hint(format!("run `flynn login --browser{link}`"));
     }
     if cause.is_connect() && cluster.tls_pin.is_empty() {
         return error.hint(match method {
@@ -266,7 +263,7 @@ fn explain(error: Error, method: &Method, cluster: &Cluster) -> Error {
             }
         });
     }
-    error.plain()
+    error
 }
 
 /// Lets a new user push at once, if the app is unambiguous.
@@ -275,7 +272,7 @@ async fn add_remote(cluster: &Cluster, context: &mut Context<'_>) -> Result<()> 
     if git.remote_url(REMOTE).is_some() {
         return Ok(());
     }
-    match connect(cluster)?.apps().await?.as_slice() {
+    match connect_to_any_version(cluster)?.apps().await?.as_slice() {
         [] => Ok(()),
         [app] if git.in_repository() => {
             git.set_remote(REMOTE, &format!("{}/{}.git", cluster.git_url, app.name))?;

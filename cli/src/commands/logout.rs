@@ -2,7 +2,7 @@
 
 use kit_http::ErrorCode;
 
-use crate::connection::connect;
+use crate::connection::connect_to_any_version;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -21,7 +21,7 @@ pub(crate) async fn run(_: Args, context: &mut Context<'_>) -> Result<()> {
     if cluster.key.is_empty() {
         return context.stderr(format!("You are not logged in to cluster {name:?}."));
     }
-    match connect(&cluster)?.logout().await {
+    match connect_to_any_version(&cluster)?.logout().await {
         Ok(()) => {}
         // The session has expired or was revoked.
         Err(error) if error.api_code() == Some(ErrorCode::Unauthorized) => {}

@@ -1,10 +1,10 @@
 //! `flynn maintenance`: shows and switches an app's maintenance mode.
 
-use controller_api::{AppMaintenance, ClientError, MAX_MAINTENANCE_PAGE, MaintenanceUpdate};
+use controller_api::{AppMaintenance, MAX_MAINTENANCE_PAGE, MaintenanceUpdate};
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::error::requests::{confirmed, supported};
+use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
 
 pub(crate) type Args = Listing<Action>;
@@ -27,12 +27,9 @@ pub(crate) enum Action {
 
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let supported = async |response: Result<AppMaintenance, ClientError>| {
-        supported(&controller, &app, "maintenance mode", response).await.map_err(Error::plain)
-    };
     let update = match args.action {
         None => {
-            let state = supported(controller.maintenance(&app).await).await?;
+            let state = controller.maintenance(&app).await?;
             return if args.json { context.json(&state) } else { context.stdout(shown(&state)) };
         }
         Some(Action::On { page, default_page }) => {
@@ -41,8 +38,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Off) => MaintenanceUpdate { enabled: false, page: None },
     };
-    let response = controller.set_maintenance(&app, &update).await;
-    let state = supported(response).await?;
+    let state = controller.set_maintenance(&app, &update).await?;
     let page = match (state.enabled, &state.page) {
         (true, Some(_)) => ", with its own page",
         (true, None) => ", with the default page",

@@ -9,7 +9,6 @@ use controller_api::{MAX_HISTORY_SECONDS, MetricsHistory, MetricsPoint};
 use kit_terminal::{Table, printable_line};
 
 use crate::context::Context;
-use crate::error::requests::metrics_failed;
 use crate::error::{Error, Result};
 use crate::render::size;
 
@@ -55,7 +54,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let mut history = match args.action {
         Some(Action::Push(args)) => return push::run(args, context).await,
         Some(Action::Scrape) => {
-            let text = context.controller()?.scrape_metrics().await.map_err(metrics_failed)?;
+            let text = context.controller()?.scrape_metrics().await?;
             let text = String::from_utf8_lossy(&text);
             return text.lines().try_for_each(|line| context.stdout(line));
         }
@@ -64,8 +63,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             let (controller, app) = context.controller_and_app()?;
             controller.app_metrics_history(&app, args.since).await
         }
-    }
-    .map_err(metrics_failed)?;
+    }?;
     history.series.retain(|series| !series.points.is_empty());
     if let Some(wanted) = &args.process_type {
         let names: Vec<_> =

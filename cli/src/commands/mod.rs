@@ -273,7 +273,7 @@ impl Command {
             let nearest = nearest.map(|name| format!("did you mean 'flynn {name}'?"));
             hints.extend(heroku::topic_hint(name).or(nearest));
         }
-        let error = Error::verbatim(format!("{name} is not a flynn command. See 'flynn help'"));
+        let error = Error::msg(format!("{name} is not a flynn command. See 'flynn help'"));
         hints.into_iter().fold(error, Error::hint)
     }
 

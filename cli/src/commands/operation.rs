@@ -5,7 +5,7 @@ use kit_ids::OperationId;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-use crate::operation::{cancel, failed, follow_any};
+use crate::operation::{cancel, follow_any};
 use crate::render::age;
 
 /// List, follow and cancel operations on databases, restores, and changes of compose projects
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn list(controller: &Controller, json: bool, context: &mut Context<'_>) -> Result<()> {
     let app = if context.names_app { Some(context.target()?.app?) } else { None };
-    let operations = controller.any_operations(app.as_deref()).await.map_err(failed)?;
+    let operations = controller.any_operations(app.as_deref()).await?;
     let header = ["ID", "TARGET", "ACTION", "STATUS", "STAGE", "STARTED", "AUTHOR"];
     context.list(json, operations, header, |operation| {
         [
@@ -68,7 +68,7 @@ async fn show(
     json: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let found = controller.any_operation(id).await.map_err(failed)?;
+    let found = controller.any_operation(id).await?;
     if json {
         return context.json(&found);
     }

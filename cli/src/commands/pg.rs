@@ -66,9 +66,6 @@ pub(crate) enum Tool {
         /// Drop all objects first, including those that are not in the dump
         #[arg(long)]
         clean: bool,
-        /// Ignored: a restore uses one transaction. Accepted for existing scripts
-        #[arg(short, long, hide = true)]
-        jobs: Option<u32>,
         /// Replace the whole database with a verified copy of the one at this URL; - reads the URL from standard input
         #[arg(long, value_name = "url", conflicts_with = "file")]
         from: Option<String>,
@@ -107,7 +104,7 @@ async fn run_tool(tool: Tool, db: Selection<'_>, context: &mut Context<'_>) -> R
             let output = transfer::output_file(file, format == "plain", context)?;
             run_dump((&controller, &app), &database, &format, output, quiet, context).await
         }
-        Tool::Restore { quiet, yes, clean, jobs: _, from, file } => {
+        Tool::Restore { quiet, yes, clean, from, file } => {
             let options = restore::Options { clean, quiet, yes };
             if let Some(from) = from {
                 return source::run(db, from, options, context).await;

@@ -46,7 +46,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             false => controller.remove_port(&app, &name, port, proto).await,
         }
     };
-    let deployment = requested::send(&controller, &app, context, request).await?;
+    let deployment = deploy::send_when_idle(&controller, &app, context, request).await?;
     let state = format!("{name} has {} port {port}/{proto}", if is_added { "the" } else { "no" });
     requested::finish_change(&controller, &app, deployment, &state, context).await?;
     let release = deploy::current(&controller, &app).await?.unwrap_or_default();

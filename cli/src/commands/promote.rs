@@ -3,10 +3,8 @@
 use controller_api::{Promotion, PromotionEvent};
 use kit_http::SseError;
 
-use crate::connection::optional_in_app;
 use crate::context::{Context, write_all};
 use crate::deploy;
-use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 use crate::target::{Target, TargetArgs};
 
@@ -42,8 +40,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let promotion = Promotion { from, release: args.release.unwrap_or_default() };
     let send = || controller.promote(&app, &promotion);
     let events = deploy::send_replacing(&controller, &app, deploy::NEWER_CHANGE, context, send);
-    let events = optional_in_app(events.await?);
-    let mut events = events.map_err(Error::plain)?.ok_or_else(|| needs_update("promote"))?;
+    let mut events = events.await??;
     let mut label = String::new();
     let deployment = loop {
         let item = match events.next_item().await {

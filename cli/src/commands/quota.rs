@@ -53,7 +53,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         error if error.is_missing() => Error::msg(format!("team {team:?} not found"))
             .hint("`flynn team` lists the teams in which you have a role"),
-        error => error.plain(),
+        error => error,
     };
     let mut quota = controller.quota(&team).await.map_err(failed)?;
     if !changes.is_empty() {

@@ -1,7 +1,7 @@
 //! `flynn redeploy`: deploys the app's latest build again, or builds its source again.
 
 use crate::context::Context;
-use crate::deploy::{self, build, kept, requested};
+use crate::deploy::{self, build, kept};
 use crate::error::Result;
 
 /// Deploy the app's latest build again with the current configuration, even if its deployment failed
@@ -21,11 +21,11 @@ pub(crate) struct Args {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     if args.rebuild {
-        let queued = controller.rebuild(&app).await.map_err(requested::explain)?;
+        let queued = controller.rebuild(&app).await?;
         return build::follow_queued(&controller, &queued, args.detach, args.json, context).await;
     }
     let deployment =
-        requested::send(&controller, &app, context, || controller.redeploy(&app)).await?;
+        deploy::send_when_idle(&controller, &app, context, || controller.redeploy(&app)).await?;
     if let Some(source) = controller.app_source(&app).await? {
         context.stderr(format!("Deploying {source} again."))?;
     }

@@ -13,7 +13,7 @@ use sha2::{Digest as _, Sha512_256};
 
 use crate::context::Context;
 use crate::deploy::{self, reference};
-use crate::error::{Error, NOT_FOUND, Result};
+use crate::error::{Error, Result};
 use crate::lossless::Lossless;
 
 /// Manage releases
@@ -97,9 +97,9 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 
 async fn add(kind: &str, file: Option<&str>, uri: String, context: &mut Context<'_>) -> Result<()> {
     let kind = match kind {
-        // The original's word for an image, whatever its form.
+        // Both name an image, whatever its form.
         "docker" | "flynn" => ArtifactType::Flynn,
-        _ => return Err(Error::verbatim(format!("Release type {kind} not supported."))),
+        _ => return Err(Error::msg(format!("unsupported release type {kind}"))),
     };
     let (controller, app) = context.controller_and_app()?;
     let mut new = match file {
@@ -145,7 +145,7 @@ async fn update(
     let id = deploy::change_json(&controller, &app, context, |release| {
         let mut base = chosen.clone().unwrap_or_else(|| std::mem::take(release));
         if base.value.id.is_none() {
-            return Err(Error::verbatim(NOT_FOUND));
+            return Err(Error::msg(format!("{app} has no release yet")));
         }
         if clean {
             let old = std::mem::take(&mut base);

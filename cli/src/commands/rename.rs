@@ -3,10 +3,9 @@
 use controller_api::{AppRename, RouteSummary};
 
 use crate::app;
-use crate::connection::{connect, optional_in_app};
+use crate::connection::connect;
 use crate::context::Context;
-use crate::error::requests::needs_update;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::rc::Cluster;
 
 /// Rename an app
@@ -24,11 +23,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let target = context.target()?;
     let controller = connect(&target.cluster)?;
     let app = target.app?;
-    let renamed = optional_in_app(controller.rename_app(&app, &args.name).await);
-    let Some(renamed) = renamed.map_err(Error::plain)? else {
-        controller.app(&app).await?;
-        return Err(needs_update("rename"));
-    };
+    let renamed = controller.rename_app(&app, &args.name).await?;
     let AppRename { app, old_name: old, added_routes, kept_routes, services, warnings } = &renamed;
     let new = &app.name;
     let list = |routes: &[RouteSummary]| {

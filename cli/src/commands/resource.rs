@@ -221,8 +221,8 @@ async fn remove(
         None => sole_resource(&controller, &app, provider, "remove").await?,
     };
     let id = required_id(&resource)?;
-    let all = optional(controller.app_resources(&app).await)?;
-    if all.into_iter().flatten().all(|own| own.id != resource.id) {
+    let all = controller.app_resources(&app).await?;
+    if all.iter().all(|own| own.id != resource.id) {
         return Err(Error::msg(format!("{app} does not have resource {id}"))
             .hint(format!("list its resources with `flynn -a {app} resource`")));
     }
@@ -285,7 +285,7 @@ async fn print_restore_command(
     resource: &Resource,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    // Older controllers do not list removed resources.
+    // The resource is removed, so a failure here must not fail the command.
     let removed = controller.removed_resources(provider).await.unwrap_or_default();
     let Some(removed) = removed.into_iter().find(|removed| removed.id == resource.external_id)
     else {
@@ -316,8 +316,8 @@ async fn sole_resource(
             .ok_or_else(|| Error::msg(format!("{app} has no {provider} resource")));
     }
     let env = deploy::current(controller, app).await?.unwrap_or_default().env;
-    let error = Error::verbatim(format!(
-        "App has more than one resource for {provider}, specify resource ID"
+    let error = Error::msg(format!(
+        "the app has more than one resource for {provider}, specify resource ID"
     ));
     Err(resources.iter().fold(error, |error, resource| {
         let names = variables::url_variables(&env, resource);

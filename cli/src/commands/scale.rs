@@ -27,7 +27,7 @@ use crate::render::go_duration;
     flynn scale --status [--json]")]
 pub(crate) struct Args {
     /// Do not wait for scaling to complete
-    #[arg(short = 'd', long = "detach", short_alias = 'n', alias = "no-wait")]
+    #[arg(short = 'd', long = "detach", alias = "no-wait")]
     no_wait: bool,
     /// Release to scale; defaults to the current one
     #[arg(short, long)]
@@ -54,10 +54,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return policy::change(&args.policy, &args.specs, context).await;
     }
     if args.all && args.release.is_some() {
-        return Err(Error::verbatim("ERROR: Can't use --all in combination with --release"));
+        return Err(Error::msg("--all cannot be combined with --release"));
     }
     if args.all && !args.specs.is_empty() {
-        return Err(Error::verbatim("ERROR: Can't use --all when scaling"));
+        return Err(Error::msg("--all cannot be used when scaling"));
     }
     let (controller, app) = context.controller_and_app()?;
     if args.all && args.json {
@@ -67,7 +67,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return show_all(&controller, &app, context).await;
     }
     let Some(release) = deploy::chosen(&controller, &app, args.release.as_deref()).await? else {
-        return Err(Error::verbatim("No app release, specify a release with --release"));
+        return Err(Error::msg("no app release, specify a release with --release"));
     };
     if args.specs.is_empty() {
         return show(&controller, &app, &release, args.json, context).await;

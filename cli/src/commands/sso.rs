@@ -3,7 +3,7 @@
 use controller_api::{GroupMapping, SsoEmail, SsoSettings};
 use kit_terminal::Table;
 
-use crate::account::{self, explain_sso};
+use crate::account;
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
@@ -88,11 +88,10 @@ pub(crate) struct Changes {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     account::refuse_app("sso", context)?;
     let controller = context.controller()?;
-    let result = match args.action {
+    match args.action {
         None => show(args.json, &controller, context).await,
         Some(action) => change(action, &controller, context).await,
-    };
-    explain_sso(result, &controller, "sso").await
+    }
 }
 
 async fn change(action: Action, controller: &Controller, context: &mut Context<'_>) -> Result<()> {
@@ -147,7 +146,7 @@ async fn change(action: Action, controller: &Controller, context: &mut Context<'
     context.stderr(format!("Saved the settings. Single sign-on is {state}."))
 }
 
-/// `None` if no option changes it, because an older controller refuses the member. Another issuer inherits nothing.
+/// `None` if no option changes it. Another issuer inherits nothing.
 fn changed_email(changes: &Changes, issuer: &str, stored: SsoEmail) -> Option<SsoEmail> {
     let is_same = |new: &String| new.trim_end_matches('/') == issuer.trim_end_matches('/');
     let stored =

@@ -6,7 +6,7 @@ use controller_api::{DEFAULT_STOP_TIMEOUT, ProcessSettings, duration};
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::deploy::requested;
+use crate::deploy::{self, requested};
 use crate::error::Result;
 
 pub(crate) type Args = Listing<Action>;
@@ -37,7 +37,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let (controller, app) = context.controller_and_app()?;
     let request = || controller.set_stop_timeout(&app, &name, timeout);
-    let deployment = requested::send(&controller, &app, context, request).await?;
+    let deployment = deploy::send_when_idle(&controller, &app, context, request).await?;
     let seconds = timeout.unwrap_or(DEFAULT_STOP_TIMEOUT).as_secs();
     let state = format!("the stop timeout of {name} is {seconds}s");
     requested::finish_change(&controller, &app, deployment, &state, context).await

@@ -9,7 +9,7 @@ use kit_terminal::Table;
 
 use self::catalog::Catalog;
 use crate::compose::apply::{Change, RunArgs};
-use crate::compose::{PlacementArgs, UpdateArgs, failed, found, normal_name};
+use crate::compose::{PlacementArgs, UpdateArgs, found, normal_name};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::variables::key_value;
@@ -109,7 +109,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Args::Variables { project, json } => {
             let (controller, project) = (context.controller()?, normal_name(&project)?);
             let variables = controller.template_variables(&project).await;
-            let variables = found(&controller, &project, variables).await?;
+            let variables = found(&project, variables)?;
             if json {
                 return context.json(&variables);
             }
@@ -161,10 +161,7 @@ async fn deploy(args: DeployArgs, context: &mut Context<'_>) -> Result<()> {
         template.source(ComposeSource { variables, pull, ..args.placement.into_source() });
     if !args.no_managed && !template.managed.is_empty() {
         let controller = context.controller()?;
-        controller
-            .accept_template_offers(&project, &template, &mut source)
-            .await
-            .map_err(failed)?;
+        controller.accept_template_offers(&project, &template, &mut source).await?;
     }
     let change = Change::new(project.clone(), ComposeRequest::up(source), args.update.deletion())
         .with_consent(&args.update.consent);

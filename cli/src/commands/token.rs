@@ -56,7 +56,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         }
         Some(Action::Revoke { token }) => revoke(&token, &controller, context).await,
     };
-    account::explain(result, &controller, "token").await
+    result.map_err(account::explain)
 }
 
 async fn create(

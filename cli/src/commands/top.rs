@@ -7,7 +7,6 @@ use kit_terminal::Table;
 
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::metrics_failed;
 use crate::error::{Error, Result};
 use crate::render::size;
 
@@ -80,7 +79,7 @@ async fn fetch(args: &Args, controller: &Controller, app: &str) -> Result<Usage>
         (false, true) => controller.all_app_metrics().await.map(Usage::Apps),
         (false, false) => controller.app_metrics(app).await.map(Usage::App),
     };
-    usage.map_err(metrics_failed)
+    Ok(usage?)
 }
 
 /// As many lines as fit into the terminal.

@@ -2,7 +2,7 @@
 
 use controller_api::NewTrustRule;
 
-use crate::account::{default_audience, explain_sso};
+use crate::account::default_audience;
 use crate::arguments::options::Listing;
 use crate::connection::Controller;
 use crate::context::Context;
@@ -57,15 +57,14 @@ fn parse_claim(text: &str) -> Result<(String, String), &'static str> {
 pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let Target { cluster, app } = context.target()?;
     let (controller, app) = (context.connect(&cluster)?, app?);
-    let result = match args.action {
+    match args.action {
         None => list(args.json, &controller, &app, context).await,
         Some(Action::Add(rule)) => add(rule, &cluster, &app, context).await,
         Some(Action::Remove { name }) => match controller.delete_trust_rule(&app, &name).await {
             Ok(()) => context.stderr(format!("Removed the trust rule {name} of {app}.")),
             Err(error) => Err(error.into()),
         },
-    };
-    explain_sso(result, &controller, "trust").await
+    }
 }
 
 async fn add(rule: Rule, cluster: &Cluster, app: &str, context: &mut Context<'_>) -> Result<()> {

@@ -83,7 +83,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         account::refuse_app("user", context)?;
     }
     let controller = context.controller()?;
-    account::explain(dispatch(args, &controller, context).await, &controller, "user").await
+    dispatch(args, &controller, context).await.map_err(account::explain)
 }
 
 async fn dispatch(args: Args, controller: &Controller, context: &mut Context<'_>) -> Result<()> {

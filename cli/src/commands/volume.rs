@@ -146,10 +146,6 @@ async fn existing(controller: &Controller, app: &str) -> Result<Vec<Volume>> {
     Ok(volumes)
 }
 
-fn too_old() -> Error {
-    Error::unsupported("keeping the volumes of deleted apps")
-}
-
 impl From<VolumeError> for Error {
     fn from(error: VolumeError) -> Self {
         error.hint.into_iter().fold(Self::msg(error.message), Self::hint)

@@ -3,7 +3,7 @@
 use controller_api::Role;
 use kit_terminal::Table;
 
-use crate::account::{describe_grant, explain, role_on};
+use crate::account::{describe_grant, role_on};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::RcError;
@@ -25,8 +25,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             error
         }
     })?;
-    let caller = controller.whoami().await.map_err(Error::from);
-    let caller = explain(caller, &controller, "whoami").await?;
+    let caller = controller.whoami().await?;
     if args.json {
         return context.json(&caller);
     }

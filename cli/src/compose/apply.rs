@@ -3,11 +3,11 @@
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use compose_client::{Project, render_plan, render_refusals, render_urls};
 use controller_api::{
-    ClientError, ComposeAction, ComposeChangeKind, ComposeGoal, ComposeOperation, ComposePlan,
-    ComposeRequest, ComposeSelection, ComposeStep, Risk,
+    ComposeAction, ComposeChangeKind, ComposeOperation, ComposePlan, ComposeRequest,
+    ComposeSelection, ComposeStep, Risk,
 };
 
-use super::{failed, found};
+use super::found;
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::deploy::progress::Screen;
@@ -101,15 +101,6 @@ impl Change {
         self
     }
 
-    /// The services that the request would leave as they are.
-    pub(crate) async fn unchanged(&mut self, context: &Context<'_>) -> Result<Vec<String>> {
-        let services = self.plan(&context.controller()?).await?.services.into_iter();
-        Ok(services
-            .filter(|it| it.kind == ComposeChangeKind::Unchanged)
-            .map(|it| it.service)
-            .collect())
-    }
-
     /// For a request that needs no confirmation. It prints only to stderr, and returns the plan and the steps.
     pub(crate) async fn apply_quietly(
         &mut self,
@@ -125,7 +116,7 @@ impl Change {
             project.upload(&controller, &plan, &mut &Screen::new(context)).await?;
         }
         let request = ComposeRequest { digest: Some(plan.digest.clone()), ..self.request.clone() };
-        let operation = controller.start_compose(&self.name, &request).await.map_err(failed)?;
+        let operation = controller.start_compose(&self.name, &request).await?;
         let operation = crate::operation::follow(&controller, operation, None, context).await?;
         operation.error.map_or(Ok((plan, operation.steps)), |error| Err(Error::msg(error)))
     }
@@ -165,8 +156,7 @@ impl Change {
             project.upload(&controller, &plan, &mut &Screen::new(context)).await?;
         }
         self.request.digest = Some(plan.digest);
-        let operation =
-            controller.start_compose(&self.name, &self.request).await.map_err(failed)?;
+        let operation = controller.start_compose(&self.name, &self.request).await?;
         let (name, id) = (&self.name, operation.id.clone());
         if run.detach && !self.always_follows {
             context.stderr(format!("To follow it, run `flynn compose -p {name} wait`."))?;
@@ -182,7 +172,7 @@ impl Change {
         match self.request.action {
             ComposeAction::Down if self.deletion == Deletion::All => {
                 context.stderr(format!("Deleted {name}."))?;
-                // Older controllers keep no deleted projects.
+                // The project is deleted, so a failure here must not fail the command.
                 let kept = controller.deleted_compose_projects().await.unwrap_or_default();
                 kept.iter().filter(|it| it.id == id).try_for_each(|it| {
                     context.stderr(format!(
@@ -198,16 +188,7 @@ impl Change {
     }
 
     async fn plan(&mut self, controller: &Controller) -> Result<ComposePlan> {
-        let mut plan = controller.plan_compose(&self.name, &self.request).await;
-        // Controllers up to 0.5.0 always wait until the services are up.
-        if invalid_field(&plan) == Some("until_started") {
-            self.request.until_started = false;
-            plan = controller.plan_compose(&self.name, &self.request).await;
-        }
-        if let Some(feature) = invalid_field(&plan).and_then(|field| self.newer_feature(field)) {
-            return Err(Error::unsupported(feature));
-        }
-        let plan = found(controller, &self.name, plan).await?;
+        let plan = found(&self.name, controller.plan_compose(&self.name, &self.request).await)?;
         if self.deletion == Deletion::Nothing || plan.deletable.is_empty() {
             return Ok(plan);
         }
@@ -216,21 +197,7 @@ impl Change {
             .into_iter()
             .filter(|it| self.deletion == Deletion::All || it.data.is_empty());
         self.request.delete = deleted.map(|it| it.service).collect();
-        controller.plan_compose(&self.name, &self.request).await.map_err(failed)
-    }
-
-    /// Why a controller up to 0.5.0 cannot read this field of the request.
-    fn newer_feature(&self, field: &str) -> Option<&'static str> {
-        let ComposeRequest { selection, source, .. } = &self.request;
-        match (field, selection.as_ref().and_then(|it| it.goal)) {
-            ("selection", Some(ComposeGoal::Builds)) => Some("`compose build`"),
-            ("selection", Some(ComposeGoal::Start)) => Some("`compose start`"),
-            ("force_recreate", _) => Some("--force-recreate, but it has `compose restart`"),
-            ("source", _) if source.as_ref()?.project_directory.is_some() => {
-                Some("--project-directory with a compose file in another directory")
-            }
-            _ => None,
-        }
+        Ok(controller.plan_compose(&self.name, &self.request).await?)
     }
 
     /// Offers managed databases for new services, which have no data yet. Returns whether any was accepted.
@@ -256,10 +223,6 @@ impl Change {
         }
         Ok(source.managed.len() > before)
     }
-}
-
-fn invalid_field<T>(response: &Result<T, ClientError>) -> Option<&str> {
-    response.as_ref().err()?.api()?.detail.as_ref()?.get("field")?.as_str()
 }
 
 fn print(plan: &ComposePlan, context: &mut Context<'_>) -> Result<()> {
@@ -289,7 +252,7 @@ pub(crate) async fn print_urls(
     project: &str,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let project = controller.compose_project(project).await.map_err(failed)?;
+    let project = controller.compose_project(project).await?;
     render_urls(&project).iter().try_for_each(|line| context.stdout(line))
 }
 

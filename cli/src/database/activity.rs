@@ -8,7 +8,6 @@ use super::{Attached, Engine, Selection};
 use crate::arguments::options::Json;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 /// How many characters of a statement a table shows.
@@ -73,13 +72,11 @@ impl Activity {
             Self::Kill { all, session } => {
                 let session = session.as_deref().filter(|_| !all);
                 let closed = controller.close_resource_sessions(app, id, session).await;
-                context
-                    .stdout(format!("Closed {} session(s).", closed.map_err(request_failed)?.count))
+                context.stdout(format!("Closed {} session(s).", closed?.count))
             }
             Self::SlowQueries(Json { json }) => slow_queries(&database, json, context).await,
             Self::Log { number, json } => {
-                let lines = controller.resource_log(app, id, number.unwrap_or(100)).await;
-                let lines = lines.map_err(request_failed)?;
+                let lines = controller.resource_log(app, id, number.unwrap_or(100)).await?;
                 if json {
                     return context.json(&lines);
                 }
@@ -89,18 +86,18 @@ impl Activity {
                 })
             }
             Self::Url { json: true, .. } => {
-                let urls = controller.resource_urls(app, id).await.map_err(request_failed)?;
+                let urls = controller.resource_urls(app, id).await?;
                 context.json(&urls)
             }
             Self::Url { replica, read_only, json: false } => {
                 context.stdout(url(db.engine, &database, replica, read_only).await?)
             }
             Self::ReadOnly(ReadOnly::Add) => {
-                controller.set_read_only_login(app, id, true).await.map_err(request_failed)?;
+                controller.set_read_only_login(app, id, true).await?;
                 context.stdout(url(db.engine, &database, false, true).await?)
             }
             Self::ReadOnly(ReadOnly::Remove) => {
-                controller.set_read_only_login(app, id, false).await.map_err(request_failed)?;
+                controller.set_read_only_login(app, id, false).await?;
                 context.stdout("The database has no read-only login any more.")
             }
         }
@@ -109,7 +106,7 @@ impl Activity {
 
 async fn sessions(database: &Attached, json: bool, context: &mut Context<'_>) -> Result<()> {
     let Attached { controller, app, id, .. } = database;
-    let sessions = controller.resource_sessions(app, id).await.map_err(request_failed)?;
+    let sessions = controller.resource_sessions(app, id).await?;
     let header = ["ID", "CLIENT", "APPLICATION", "STATE", "SECONDS", "BLOCKED BY", "QUERY"];
     context.list(json, sessions, header, |it| {
         let (seconds, query) = (it.seconds.to_string(), one_line(&it.query));
@@ -119,7 +116,7 @@ async fn sessions(database: &Attached, json: bool, context: &mut Context<'_>) ->
 
 async fn slow_queries(database: &Attached, json: bool, context: &mut Context<'_>) -> Result<()> {
     let Attached { controller, app, id, .. } = database;
-    let queries = controller.slow_queries(app, id).await.map_err(request_failed)?;
+    let queries = controller.slow_queries(app, id).await?;
     context.list(json, queries, ["TOTAL MS", "CALLS", "MAX MS", "QUERY"], |it| {
         let [total, max] = [it.total_ms, it.max_ms].map(|time| format!("{time:.1}"));
         [total, it.calls.to_string(), max, one_line(&it.query)]
@@ -137,7 +134,7 @@ async fn url(
     is_read_only: bool,
 ) -> Result<String> {
     let Attached { controller, app, id, .. } = database;
-    let urls = controller.resource_urls(app, id).await.map_err(request_failed)?;
+    let urls = controller.resource_urls(app, id).await?;
     let login = if is_read_only { urls.read_only } else { Some(urls.owner) };
     let LoginUrls { primary, replica } = login.ok_or_else(|| {
         Error::msg("the database has no read-only login")

@@ -5,7 +5,6 @@ use kit_terminal::Table;
 
 use super::{Attached, Selection, operation};
 use crate::context::Context;
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Subcommand)]
@@ -42,9 +41,6 @@ pub(crate) async fn run(db: Selection<'_>, args: Action, context: &mut Context<'
     };
     let copies = match controller.password_copies(app, id).await {
         Ok(copies) => copies,
-        // Older controllers lack this endpoint.
-        Err(error) if error.is_not_found() && !needs_list => PasswordCopies::default(),
-        Err(error) if error.is_not_found() => return Err(request_failed(error)),
         // A damaged secret of another team must not prevent a rotation.
         Err(error) if error.api().is_some_and(|it| it.status() == 500) && !needs_list => {
             context.stderr(format!("warning: cannot list the copies of the password: {error}"))?;

@@ -11,7 +11,6 @@ use super::{Attached, Selection};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::request_failed;
 use crate::render::age;
 use crate::{deploy, role};
 
@@ -25,7 +24,7 @@ pub(super) async fn run(db: Selection<'_>, json: bool, context: &mut Context<'_>
         let Attached { app, id, .. } = Attached::find(db, context).await?;
         (app, id)
     };
-    let info = controller.resource_info(&app, &id).await.map_err(request_failed)?;
+    let info = controller.resource_info(&app, &id).await?;
     if json {
         return context.json(&info);
     }

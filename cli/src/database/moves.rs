@@ -82,7 +82,7 @@ pub(crate) async fn run_all(dry_run: bool, yes: bool, context: &mut Context<'_>)
         let request = OperationRequest::for_resource(OperationKind::Move, provider, resource);
         let done = match controller.start_operation(app, &request).await {
             Ok(started) => operation::follow(&controller, app, started, context).await?.error,
-            Err(error) if error.api().is_some() => Some(context.cause(error).to_string()),
+            Err(error) if error.api().is_some() => Some(Error::from(error).description()),
             Err(error) => return Err(error.into()),
         };
         if let Some(error) = done {

@@ -1,13 +1,11 @@
 //! Starts, follows and lists the operations on an app's resources.
 
 use controller_api::{Operation, OperationKind, OperationRequest, OperationStatus};
-use kit_http::ErrorCode;
 use kit_ids::OperationId;
 
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::deploy::{failed, kept};
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 use crate::render::age;
 
@@ -27,24 +25,7 @@ pub(crate) async fn run(
     context: &mut Context<'_>,
 ) -> Result<Operation> {
     let (controller, app) = context.controller_and_app()?;
-    let started = controller.start_operation(&app, request).await.map_err(|error| {
-        // Controllers up to 0.5.0 have no error code for this.
-        let lacks = |field| error.to_string().contains(&format!("unknown field `{field}`"));
-        if ["max_pause", "dry_run", "undo"].into_iter().any(lacks) {
-            return Error::unsupported("a move with --max-pause, --dry-run or --undo");
-        }
-        if lacks("from") {
-            return Error::unsupported("`flynn pg restore --from`");
-        }
-        // These have hints of their own.
-        let is_denied =
-            matches!(error.api_code(), Some(ErrorCode::Unauthorized | ErrorCode::Forbidden));
-        if is_denied || error.missing_kind().is_some() {
-            error.into()
-        } else {
-            request_failed(error)
-        }
-    })?;
+    let started = controller.start_operation(&app, request).await?;
     let is_long = matches!(
         request.kind,
         OperationKind::Rotate | OperationKind::Fork | OperationKind::Recover | OperationKind::Move
@@ -114,14 +95,14 @@ pub(crate) async fn list(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     if let Some(id) = id {
-        let operation = controller.operation(&app, &id).await.map_err(request_failed)?;
+        let operation = controller.operation(&app, &id).await?;
         if json {
             return context.json(&operation);
         }
         result(&follow(&controller, &app, operation, context).await?)?;
         return context.stderr("The operation is complete.");
     }
-    let operations = controller.operations(&app).await.map_err(request_failed)?;
+    let operations = controller.operations(&app).await?;
     let header = ["ID", "KIND", "PROVIDER", "STATUS", "STARTED", "AUTHOR", "ERROR"];
     context.list(json, operations, header, |operation| {
         let undo = if operation.undo { "-undo" } else { "" };

@@ -27,7 +27,7 @@ const CONNECTION_VARS: [&str; 4] = ["PGHOST", "PGUSER", "PGPASSWORD", "PGDATABAS
 const CHECK_ROWS: &str = "[ \"$(psql -XAtc 'SELECT bool_or(row_security_active(oid)) FROM pg_class WHERE relrowsecurity' \
     2> /dev/null)\" != t ] || exit 77";
 
-/// Keeps a dump out of the app's slow queries, unless the server refuses that, as those of version 0.5.0 do.
+/// Keeps a dump out of the app's slow queries, unless the server refuses that.
 const UNTRACKED: &str = "export PGOPTIONS='-c pg_stat_statements.track=none'; \
     psql -XAtc '' > /dev/null 2>&1 || unset PGOPTIONS";
 
@@ -63,8 +63,8 @@ impl Database {
         let mut env = Vars::new();
         for key in CONNECTION_VARS {
             let value = vars.get(key);
-            let value = value
-                .ok_or_else(|| Error::verbatim(format!("missing {key} in app environment")))?;
+            let value =
+                value.ok_or_else(|| Error::msg(format!("missing {key} in app environment")))?;
             env.insert(key.to_owned(), value.clone());
         }
         Ok(Self { release: POSTGRES.tools(controller, app, name).await?, env })

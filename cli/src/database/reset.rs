@@ -2,7 +2,6 @@
 
 use super::{Attached, Selection, transfer};
 use crate::context::Context;
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 
@@ -21,12 +20,10 @@ pub(super) async fn run(db: Selection<'_>, yes: bool, context: &mut Context<'_>)
     {
         return Err(Error::msg("cancelled: nothing was deleted"));
     }
-    let transfer = controller.reset_resource(app, id).await.map_err(request_failed)?;
+    let transfer = controller.reset_resource(app, id).await?;
     let finished = transfer::finish(async { Ok(transfer) }, &Progress::new(true), context).await;
     finished.map_err(|error| {
-        error
-            .plain()
-            .hint("some or all of the data may be deleted: run the command again to finish")
+        error.hint("some or all of the data may be deleted: run the command again to finish")
     })?;
     context.stderr(format!("Deleted all data in {database}."))
 }

@@ -134,8 +134,7 @@ impl Attached {
         context: &mut Context<'_>,
     ) -> Result<String> {
         let Self { controller, app, id, .. } = self;
-        // Older controllers lack this endpoint.
-        let info = optional(controller.resource_info(app, id).await)?.unwrap_or_default();
+        let info = controller.resource_info(app, id).await?;
         if !info.shared_with.is_empty() {
             context.warn([format!(
                 "other apps also use this database: {}",
@@ -161,7 +160,7 @@ impl Engine {
         if db.is_some() || env.contains_key(self.marker) || self.id(env).is_some() {
             return Ok(db.map(str::to_owned));
         }
-        let own = optional(controller.app_resources(app).await)?.unwrap_or_default();
+        let own = controller.app_resources(app).await?;
         let mut names = own.iter().filter_map(|resource| {
             url_names(env).find(|name| self.is_selected(resource, env, Some(name)))
         });

@@ -2,7 +2,7 @@
 
 use controller_api::TeamServer;
 
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::error::Result;
 
 /// The name of one of `all`, such as `shop-postgres-17`. Servers that would share a name keep those of the API.
@@ -14,7 +14,7 @@ pub(crate) fn readable_name(server: &TeamServer, all: &[TeamServer]) -> String {
 
 /// The API's name for a [`readable_name`]. Any other text is returned as it is.
 pub(crate) async fn resolve(controller: &Controller, text: &str) -> Result<String> {
-    let all = optional(controller.team_servers().await)?.unwrap_or_default();
+    let all = controller.team_servers().await?;
     let found = all.iter().find(|server| readable_name(server, &all) == text);
     Ok(found.map_or(text, |server| &server.name).to_owned())
 }

@@ -65,9 +65,7 @@ pub(super) async fn fail_over(
         controller.fail_over_database(service, to.as_deref()).await
     };
     started.map_err(|error| {
-        Error::from(error)
-            .plain()
-            .hint(format!("run `flynn {} status` to see the servers", engine.command))
+        Error::from(error).hint(format!("run `flynn {} status` to see the servers", engine.command))
     })?;
     let is_done = |cluster: &DatabaseCluster| {
         let changed = if args.alone { cluster.singleton } else { cluster.servers[0].id != old };

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use controller_api::{ClientError, ServerSetting, ServerSettings, ServerSettingsChange};
+use controller_api::{ServerSetting, ServerSettings, ServerSettingsChange};
 
 use super::server_names::readable_name;
 use super::{Attached, Selection};
@@ -43,17 +43,13 @@ fn parse_assignment(text: &str) -> Result<(String, String), &'static str> {
     Ok((name.to_owned(), value.to_owned()))
 }
 
-fn failed(error: ClientError) -> Error {
-    Error::requiring("the settings of database servers", error)
-}
-
 impl Settings {
     pub(crate) async fn run(self, db: Selection<'_>, context: &mut Context<'_>) -> Result<()> {
         let Attached { controller, resource, .. } = Attached::find(db, context).await?;
         let server = resource.database_service();
         let server = server
             .ok_or_else(|| Error::msg("the database is not on one of the platform's servers"))?;
-        let mut settings = controller.server_settings(server).await.map_err(failed)?;
+        let mut settings = controller.server_settings(server).await?;
         let mut wanted = ServerSettingsChange::default();
         match self.action {
             Some(Action::Set { settings }) => wanted.set.extend(settings),
@@ -96,10 +92,10 @@ async fn change(
     change: &ServerSettingsChange,
     context: &mut Context<'_>,
 ) -> Result<ServerSettings> {
-    let all = controller.team_servers().await.map_err(failed)?;
+    let all = controller.team_servers().await?;
     let found = all.iter().find(|it| it.name == server);
     let name = found.map_or_else(|| server.to_owned(), |it| readable_name(it, &all));
-    let wanted = controller.change_server_settings(server, change).await.map_err(failed)?;
+    let wanted = controller.change_server_settings(server, change).await?;
     if wanted.is_restarting {
         context.stderr(match found.is_some_and(|it| it.replicas > 1) {
             true => format!("Restarting the replicas of {name} one at a time..."),
@@ -133,7 +129,7 @@ async fn change(
             .hint("`flynn pg info` or `flynn mysql info` shows their state"));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        settings = controller.server_settings(server).await.map_err(failed)?;
+        settings = controller.server_settings(server).await?;
     }
 }
 
@@ -144,7 +140,7 @@ async fn wait_for_restart(
 ) -> Result<ServerSettings> {
     while settings.is_restarting {
         tokio::time::sleep(POLL_INTERVAL).await;
-        settings = controller.server_settings(server).await.map_err(failed)?;
+        settings = controller.server_settings(server).await?;
     }
     Ok(settings)
 }

@@ -13,7 +13,6 @@ use tokio_util::io::ReaderStream;
 use crate::attached::{Output, unless_interrupted};
 use crate::connection::Controller;
 use crate::context::{Context, write_all};
-use crate::error::requests::too_old;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 
@@ -69,7 +68,7 @@ pub(crate) async fn dump(
     };
     let warnings = unless_interrupted("the dump was interrupted", receive).await;
     progress.end();
-    let warnings = warnings.map_err(Error::plain)?;
+    let warnings = warnings?;
     file.map_or(Ok(()), Output::finish)?;
     context.warn(warnings)
 }
@@ -182,18 +181,7 @@ pub(crate) async fn restore(
     let body = input.into_body(&progress);
     let clean = (provider == super::POSTGRES.provider).then_some(clean);
     let started = controller.load_dump(provider, id, clean, size, |it| it.body_stream(body));
-    if clean.is_none() {
-        return finish(started, &progress, context).await.map_err(not_restored);
-    }
-    finish(started, &progress, context).await.map_err(|error| {
-        if let Error::Controller(error) = &error
-            && error.is_not_found()
-            && error.missing_kind().is_none()
-        {
-            return too_old().hint("or restore with the client of the cluster's version");
-        }
-        not_restored(error)
-    })
+    finish(started, &progress, context).await.map_err(not_restored)
 }
 
 fn not_restored(error: Error) -> Error {
@@ -205,7 +193,7 @@ fn not_restored(error: Error) -> Error {
         let status = if is_statement { STATEMENT_FAILED } else { 1 };
         return Error::Ended { message: error.message.clone(), status }.hint(UNCHANGED);
     }
-    error.plain().hint("the data may have changed: check it, or restore again")
+    error.hint("the data may have changed: check it, or restore again")
 }
 
 /// Waits for the result of a restore or copy, and prints its warnings.

@@ -11,7 +11,6 @@ use tokio::net::{TcpListener, TcpStream};
 
 use super::{Attached, Selection};
 use crate::context::Context;
-use crate::error::requests::{request_failed, too_old};
 use crate::error::{Error, Result};
 
 /// Accepting fails while the process has no free file descriptors.
@@ -20,10 +19,10 @@ const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 /// Runs until the process is interrupted, or the database is removed.
 pub(super) async fn run(db: Selection<'_>, port: u16, context: &mut Context<'_>) -> Result<()> {
     let database = Attached::find(db, context).await?;
-    let status =
-        database.controller.provider_status(db.engine.provider).await.map_err(request_failed)?;
+    let status = database.controller.provider_status(db.engine.provider).await?;
+    let missing = || Error::msg(format!("the {} provider offers no tunnels", db.engine.provider));
     let client =
-        status.description.and_then(|description| description.tunnel).ok_or_else(too_old)?;
+        status.description.and_then(|description| description.tunnel).ok_or_else(missing)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await.map_err(|error| {
         Error::io(format!("cannot listen on 127.0.0.1:{port}"))(error)
             .hint("choose another port, or omit --port to get a free one")
@@ -31,7 +30,7 @@ pub(super) async fn run(db: Selection<'_>, port: u16, context: &mut Context<'_>)
     let address = listener.local_addr().map_err(Error::io("cannot read the local port"))?;
     // A URL is printed only if it works.
     let Attached { controller, app, id, resource } = &database;
-    drop(controller.connect_to_resource(app, id).await.map_err(request_failed)?);
+    drop(controller.connect_to_resource(app, id).await?);
 
     crate::attached::run_until_interrupted();
     let client = client.fill(&resource.env, address.port());
@@ -58,9 +57,9 @@ pub(super) async fn run(db: Selection<'_>, port: u16, context: &mut Context<'_>)
             Some(ended) = open.next() => match ended {
                 Ok(()) => continue,
                 Err(error) if matches!(error.missing_kind(), Some("app" | "resource")) => {
-                    return Err(request_failed(error));
+                    return Err(error.into());
                 }
-                Err(error) => Error::from(error).plain().description(),
+                Err(error) => Error::from(error).description(),
             },
         };
         context.stderr(format!("warning: refused a connection: {problem}"))?;

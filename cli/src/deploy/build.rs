@@ -23,7 +23,7 @@ const RESUME_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) fn failed(error: ClientError) -> Error {
     match error.missing_kind() {
         Some("build") => Error::msg("the app has no such build").hint("`flynn build` lists them"),
-        _ => Error::requiring("builds from a URL and SSH keys", error),
+        _ => error.into(),
     }
 }
 

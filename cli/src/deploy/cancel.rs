@@ -1,6 +1,6 @@
 //! Cancels an app's running deployment, and waits until the old release runs again.
 
-use controller_api::{Deployment, DeploymentStatus};
+use controller_api::Deployment;
 use tokio::time::Instant;
 
 use super::WAIT_TIMEOUT;
@@ -8,7 +8,7 @@ use super::progress::Screen;
 use crate::attached::unless_interrupted;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Returns the finished deployment, and a sentence about the result.
 pub(crate) async fn cancel(
@@ -19,8 +19,7 @@ pub(crate) async fn cancel(
 ) -> Result<(Deployment, String)> {
     let id = super::id_of(running)?;
     if running.cancellation.is_none() {
-        let canceled = controller.cancel_deployment(app, id, None).await;
-        canceled.map_err(|error| Error::requiring("canceling deployments", error))?;
+        controller.cancel_deployment(app, id, None).await?;
     }
     let wait = async {
         Ok(controller.wait_for_running_deployment(app, Instant::now() + WAIT_TIMEOUT).await?)
@@ -28,11 +27,6 @@ pub(crate) async fn cancel(
     let wait = unless_interrupted("the deployment was canceled, and its rollback continues", wait);
     Screen::new(context).show_during(controller, app, wait).await?;
     let finished = controller.deployment(id).await?;
-    // A worker of an earlier version does not check for a cancellation in its last step.
-    if finished.status == Some(DeploymentStatus::Complete) {
-        return Err(Error::msg("the deployment completed before it could be canceled")
-            .hint("to undo it, run `flynn release rollback`"));
-    }
     let change = finished.cancellation.as_ref().map_or("", |it| &it.change);
     let current = super::current(controller, app).await?;
     let text = match current.filter(|release| !release.artifacts.is_empty()) {

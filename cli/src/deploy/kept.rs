@@ -18,7 +18,7 @@ pub(crate) async fn finish_build(
     let missing = || Error::msg("the controller did not start a deployment");
     let deployment = started.deployment.as_ref().ok_or_else(missing)?;
     finish(controller, app, deployment, context).await.map_err(|error| {
-        if !matches!(error, Error::Verbatim(_)) {
+        if !matches!(error, Error::Deployment(_)) {
             return error;
         }
         let error = match registry_api::port_hint(&error.description()) {
@@ -41,7 +41,7 @@ pub(crate) async fn follow(
     let deployment = controller.deployment(id).await?;
     match follow_to_end(controller, app, &deployment, context).await {
         Ok(()) => print_released(controller, &deployment, context).await,
-        Err(Error::Verbatim(reason)) => {
+        Err(Error::Deployment(reason)) => {
             context.stderr(format!(
                 "warning: the change was saved, but the build did not start: {reason}"
             ))?;

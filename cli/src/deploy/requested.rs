@@ -1,22 +1,11 @@
 //! Deployments that the controller creates itself, for a restart or a changed setting.
 
 use controller_api::{Deployment, ProcessSettings, RunSettingsChange};
-use kit_http::ClientError;
 
 use super::{finish, send_when_idle};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
-
-/// Sends a request that starts a deployment, after any other deployment has finished.
-pub(crate) async fn send<T, F: Future<Output = Result<T, ClientError>>>(
-    controller: &Controller,
-    app: &str,
-    context: &mut Context<'_>,
-    request: impl Fn() -> F,
-) -> Result<T> {
-    send_when_idle(controller, app, context, request).await.map_err(Error::plain)
-}
 
 /// Waits for the deployment of a changed setting, if there is one, and prints the setting's new `state`.
 pub(crate) async fn finish_change(
@@ -30,7 +19,7 @@ pub(crate) async fn finish_change(
         return context.stderr(format!("Nothing changed: {state}."));
     };
     finish(controller, app, &deployment, context).await.map_err(|error| {
-        let is_failure = matches!(error, Error::Verbatim(_));
+        let is_failure = matches!(error, Error::Deployment(_));
         if is_failure {
             Error::msg(format!(
                 "the setting was not changed, because its deployment failed: {error}"
@@ -46,16 +35,6 @@ pub(crate) async fn finish_change(
     context.stderr(format!("Created release {release}: {state}."))
 }
 
-/// Older controllers do not have these endpoints.
-pub(crate) fn explain(error: ClientError) -> Error {
-    let error = Error::from(error);
-    match error.is_missing() {
-        true if error.is_about_the_app() => error,
-        true => Error::unsupported("this command"),
-        false => error.plain(),
-    }
-}
-
 /// Deploys a change, and prints the new `state`.
 pub(crate) async fn change_run_settings(
     name: &str,
@@ -65,7 +44,7 @@ pub(crate) async fn change_run_settings(
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let request = || controller.change_run_settings(&app, name, change);
-    let deployment = send(&controller, &app, context, request).await?;
+    let deployment = send_when_idle(&controller, &app, context, request).await?;
     finish_change(&controller, &app, deployment, state, context).await
 }
 
@@ -77,6 +56,6 @@ pub(crate) async fn list_settings(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let settings = controller.process_settings(&app).await.map_err(explain)?;
+    let settings = controller.process_settings(&app).await?;
     context.list(json, settings, ["TYPE", title], |it| [it.process_type.clone(), describe(it)])
 }

@@ -5,7 +5,7 @@ use std::path::{MAIN_SEPARATOR, PathBuf};
 
 use kit_http::ClientError;
 
-use crate::connection::connect;
+use crate::connection::connect_to_any_version;
 use crate::context::Context;
 use crate::error::{Error, Result, is_unauthorized};
 use crate::rc::{Cluster, replace_file};
@@ -35,7 +35,10 @@ const MAX_CA: usize = 1 << 20;
 /// Configures git to trust the cluster's CA and to use `flynn` as its credential helper.
 pub(crate) async fn configure_git(cluster: &Cluster, context: &Context<'_>) -> Result<()> {
     ca_path_for_git(cluster, context)?;
-    let pem = connect(cluster)?.ca_cert().await.map_err(|error| explain(error, cluster))?;
+    let pem = connect_to_any_version(cluster)?
+        .ca_cert()
+        .await
+        .map_err(|error| explain(error, cluster))?;
     trust_in_git(cluster, &pem, context)
 }
 

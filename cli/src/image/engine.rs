@@ -52,31 +52,6 @@ impl Engine {
         Archive::from_temporary(image.to_owned(), file)
     }
 
-    /// Logs in to a registry. The password is sent on stdin, because other users can see arguments.
-    pub(crate) fn login(&self, host: &str, user: &str, password: &str) -> Result<(), Error> {
-        use std::io::Write as _;
-        let failed = || Error::io(format!("cannot run {} login", self.name));
-        let mut command = self.command(&["login", "--username", user, "--password-stdin", host]);
-        let mut child = command.stdin(Stdio::piped()).spawn().map_err(failed())?;
-        if let Some(mut input) = child.stdin.take() {
-            // If the engine exits early, it prints its own error.
-            let _ = input.write_all(password.as_bytes());
-        }
-        self.succeeded("login", child.wait().map_err(failed())?)
-    }
-
-    pub(crate) fn logout(&self, host: &str) -> Result<(), Error> {
-        let status = self.command(&["logout", host]).status();
-        self.succeeded("logout", status.map_err(Error::io(format!("cannot run {}", self.name)))?)
-    }
-
-    fn succeeded(&self, action: &str, status: std::process::ExitStatus) -> Result<(), Error> {
-        if status.success() {
-            return Ok(());
-        }
-        Err(Error::msg(format!("{} {action} failed: see its output above", self.name)))
-    }
-
     fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command.args(args).stdin(Stdio::null());

@@ -10,7 +10,6 @@ use kit_http::Upgraded;
 
 use crate::attached::{self, Source};
 use crate::context::Context;
-use crate::error::requests::job_failed;
 use crate::error::{Error, Result};
 use crate::progress::Progress;
 
@@ -22,7 +21,7 @@ pub(crate) struct Args {
     #[arg(short, long)]
     quiet: bool,
     /// No effect: directories are always copied recursively
-    #[arg(short, long, short_alias = 'R')]
+    #[arg(short, long)]
     recursive: bool,
     /// A local path, or JOB:PATH such as web:/data; DIRECTORY/. copies a directory's contents
     source: String,
@@ -54,7 +53,7 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let job = &crate::job::expand_job_id(&controller, &app, job).await?;
     let copy = NewCopy { direction, path: path.to_owned() };
-    let connect = async { controller.copy_files(&app, job, &copy).await.map_err(job_failed) };
+    let connect = async { controller.copy_files(&app, job, &copy).await.map_err(Error::from) };
     let progress = Progress::new(args.quiet);
     let copied = match direction {
         CopyDirection::Download => download(connect, path.into(), local, &progress, context).await,

@@ -5,7 +5,6 @@ use controller_api::{NewExec, NewJob};
 use crate::attached::{self, Source};
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::job_failed;
 use crate::progress::Progress;
 use crate::words::needs_shell;
 
@@ -40,6 +39,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         _ => exec.args = args.command,
     }
     let job = super::expand_job_id(&controller, &app, &args.job).await?;
-    let connect = async { controller.exec(&app, &job, &exec).await.map_err(job_failed) };
+    let connect = async { controller.exec(&app, &job, &exec).await.map_err(Into::into) };
     attached::enter(connect, tty, Source::Stdin, None, &Progress::default(), context).await
 }

@@ -1,11 +1,11 @@
 //! `flynn restart`: replaces jobs without changing the release.
 
-use controller_api::{Job, JobState};
+use controller_api::Job;
 
 use super::shown_id;
 use crate::context::Context;
 use crate::deploy;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 /// Replace running jobs; the old ones stop once the new ones are up
 #[derive(Debug, clap::Parser)]
@@ -30,32 +30,22 @@ pub(crate) async fn replace(
     let target = &super::expand_job_id(&controller, &app, target).await?;
     // A restart changes nothing, so it does not replace a deployment.
     let request = || controller.restart(&app, target);
-    let deployment = deploy::send_replacing(&controller, &app, None, context, request).await?;
-    let deployment = deploy::supported(deployment).map_err(Error::plain)?;
+    let deployment = deploy::send_replacing(&controller, &app, None, context, request).await??;
     let restart = deployment.restart.clone().unwrap_or_default();
     context.warn(&restart.warnings)?;
     // Restarting a sleeping app only wakes it, which the warning has said.
     if restart.jobs.is_empty() && !restart.warnings.is_empty() {
         return deploy::finish(&controller, &app, &deployment, context).await;
     }
-    let old_jobs = async || -> Result<Vec<Job>> {
-        let mut jobs = controller.jobs(&app).await?;
-        jobs.retain(|job| job.uuid.as_ref().is_some_and(|uuid| restart.jobs.contains(uuid)));
-        jobs.sort_by_key(|job| (job.process_type.clone(), job.number()));
-        Ok(jobs)
-    };
+    let mut old_jobs = controller.jobs(&app).await?;
+    old_jobs.retain(|job| job.uuid.as_ref().is_some_and(|uuid| restart.jobs.contains(uuid)));
+    old_jobs.sort_by_key(|job| (job.process_type.clone(), job.number()));
     let name = |job: &Job| if job.name.is_empty() { shown_id(job) } else { job.name.clone() };
-    let names: Vec<String> = old_jobs().await?.iter().map(name).collect();
+    let names: Vec<String> = old_jobs.iter().map(name).collect();
     context.stderr(format!("Restarting {}...", service.unwrap_or(&names.join(", "))))?;
     deploy::finish(&controller, &app, &deployment, context)
         .await
         .map_err(|error| error.hint("check which jobs are running with `flynn ps -a`"))?;
-    // An older worker completes a restart as an empty deployment.
-    let is_running = |job: &Job| matches!(job.state, Some(JobState::Starting | JobState::Up));
-    if let Some(job) = old_jobs().await?.into_iter().find(is_running) {
-        return Err(Error::msg(format!("{} was not restarted", name(&job)))
-            .hint("if the cluster is being updated, try again afterwards"));
-    }
     let count = restart.jobs.len();
     context.stderr(format!("Restarted {count} {}.", if count == 1 { "job" } else { "jobs" }))
 }

@@ -10,7 +10,7 @@ use super::wait::{self, wait_for};
 use crate::attached::{self, Ends};
 use crate::connection::optional;
 use crate::context::Context;
-use crate::deploy::{self, requested};
+use crate::deploy;
 use crate::error::{Error, Result};
 use crate::limits;
 use crate::words::needs_shell;
@@ -52,7 +52,7 @@ pub struct Args {
     #[arg(long)]
     mounts_from: Option<String>,
     /// Stop the job after this time, for example 90s, 15m or 2h; its exit status is then 124
-    #[arg(long, alias = "t", value_name = "duration", value_parser = duration::positive_seconds)]
+    #[arg(long, value_name = "duration", value_parser = duration::positive_seconds)]
     time_limit: Option<u32>,
     /// Repeat the job up to this many times if it fails. It then has no input, and its output is printed after each
     /// attempt
@@ -74,10 +74,10 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let release = deploy::chosen(&controller, &app, args.release.as_deref()).await?;
     let Some(release) = release else {
-        return Err(Error::verbatim("No app release, specify a release with -release"));
+        return Err(Error::msg("no app release, specify a release with --release"));
     };
     if args.release.is_none() && release.artifacts.is_empty() {
-        return Err(Error::verbatim("App release has no image, push a release first"));
+        return Err(Error::msg("the app's release has no image, push a release first"));
     }
     let image = match release.artifacts.last() {
         Some(artifact) if !release.is_slug() => {
@@ -89,10 +89,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     if args.entrypoint.as_ref().is_some_and(|it| !it.is_empty()) && image.is_empty() {
         context.stderr("WARN: The -e flag is deprecated, put the entrypoint before the command")?;
     }
-    if args.process.is_some() {
-        // A controller without files would ignore the process type.
-        controller.files(&app).await.map_err(requested::explain)?;
-    }
     crate::app::explain_read_only(&controller, &app, &release, "the job", context).await?;
     let limits = limits::read(&listed(args.limits.as_deref()), context)?;
     let job = new_job(&args, &limits, &release, image);
@@ -103,10 +99,6 @@ pub(crate) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             return context.stdout(short_id(&run.id));
         }
         return wait_for(&controller, &app, &run, context).await;
-    }
-    if args.time_limit.is_some() {
-        // A controller without schedules would ignore the limit.
-        controller.schedules(&app).await.map_err(wait::failed)?;
     }
     if args.detach {
         let job = controller.run_job(&app, &job).await?;

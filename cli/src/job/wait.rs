@@ -75,6 +75,6 @@ pub(crate) fn failed(error: ClientError) -> Error {
     match error.missing_kind() {
         Some("schedule") => Error::from(error).hint("use an ID that `flynn cron` lists"),
         Some("run") => Error::from(error).hint("use an ID that `flynn cron history` lists"),
-        _ => Error::requiring("schedules, time limits and retries", error),
+        _ => error.into(),
     }
 }

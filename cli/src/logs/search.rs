@@ -7,7 +7,6 @@ use kit_http::SseError;
 use super::Message;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::supported;
 use crate::error::{Error, Result};
 
 /// The values of `--since` and `--until`.
@@ -46,8 +45,7 @@ pub(crate) async fn search(
     mut handle: impl AsyncFnMut(Message, &mut Context<'_>) -> Result<()>,
 ) -> Result<Vec<String>> {
     let mut warnings = Vec::new();
-    let response = controller.search_log(app, query).await;
-    let mut events = supported(controller, app, "log searches", response).await?;
+    let mut events = controller.search_log(app, query).await?;
     let cause = loop {
         match events.next_json().await {
             Some(Ok(LogSearchEvent::Message(line))) => handle(line.into(), context).await?,

@@ -57,8 +57,6 @@ async fn a_login_is_stored_as_the_key_and_ended_by_logout() {
     assert_eq!(demo.proxy.asked(), [""; 0]);
 
     let forced = format!("{login} -f");
-    demo.proxy.answer_status("POST /login", 401, "").forward("POST /login");
-    check_error(&user.flynn_answering(&forced, &input).await, "does not support accounts");
     check_error(&user.flynn_answering(&forced, "wrong\n").await, "error: wrong email address");
     demo.sql("UPDATE users SET totp_secret = 'secret'").await;
     check_error(&user.flynn_answering(&forced, &input).await, "use --totp CODE");
@@ -87,7 +85,7 @@ async fn a_login_is_stored_as_the_key_and_ended_by_logout() {
 
     check_error(&user.flynn_answering("login --token-stdin", "key\n").await, "flynn cluster add");
     let token = dev.post("/tokens", r#"{"name":"ci"}"#).await.field("secret");
-    let output = user.flynn_answering("login --token", &format!("{token}\n")).await;
+    let output = user.flynn_answering("login --token-stdin", &format!("{token}\n")).await;
     TestUser::check(&output, 0, &["2| Logged in to cluster \"default\" as …"]);
     assert_eq!(stored_key(user), token);
 }
@@ -224,21 +222,17 @@ async fn a_token_is_read_from_the_environment() {
 }
 
 #[tokio::test]
-async fn an_older_controller_has_no_accounts() {
+async fn a_failed_revocation_does_not_look_like_success() {
     let controller = Controller::start().await;
     let user = TestUser::with(&controller);
-    for words in ["team", "user", "token", "whoami", "-a demo access", "create --team shop"] {
-        check_error(&user.flynn(words).await, "version does not support");
-    }
     check_error(&user.flynn(&format!("user remove -y {DEV} -a demo")).await, "does not take -a");
     assert_eq!(controller.changes(), [""; 0]);
 
-    // It cannot revoke other credentials, which must not look like success.
     controller.answer("PUT /account/password", "{}");
     let input = format!("old\n{PASSWORD}\n");
     let output = user.flynn_answering("user password --password-stdin --revoke", &input).await;
     check_error(&output, "Changed your password");
-    check_error(&output, "does not support `flynn user credentials`");
+    check_error(&output, "error: resource not found");
 }
 
 #[tokio::test]

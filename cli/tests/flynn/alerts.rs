@@ -34,13 +34,12 @@ async fn alert_channels_are_added_from_stdin_listed_tested_and_removed() {
     demo.check(&format!("-a demo alert remove {id}"), 0, &[&format!("2| Removed channel {id}.")])
         .await;
     assert_eq!(demo.get("/apps/demo/alert-channels").await.body, "[]");
-    let old = TestUser::with(&Controller::start().await);
+    let user = TestUser::with(&Controller::start().await);
     for (words, message) in [
         ("-a demo alert --all-apps", "cannot be used with -a"),
         ("-a demo alert add --from a@h smtp://u:p@h", "hint: add --from ADDRESS --to ADDRESS"),
-        ("alert --all-apps", "does not support alerts"),
     ] {
-        check_error(&old.flynn(words).await, message);
+        check_error(&user.flynn(words).await, message);
     }
 }
 

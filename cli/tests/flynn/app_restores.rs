@@ -144,7 +144,6 @@ async fn an_undo_is_confirmed_and_followed() {
         assert!(output.status == 1 && output.err.contains(error), "{more}: {output:?}");
     }
     assert_eq!(controller.changes(), [""; 0]);
-    assert!(user.flynn(&format!("{words} -y")).await.err.contains("does not support undoing"));
 
     let mut undo = restore("complete", &[]);
     undo["id"] = json!(uuid(2));
@@ -166,7 +165,7 @@ async fn an_undo_is_confirmed_and_followed() {
 }
 
 #[tokio::test]
-async fn mistakes_and_older_clusters_get_clear_errors() {
+async fn mistakes_get_clear_errors() {
     let (controller, user) = start().await;
     controller.answer("GET /backups?kind=app&name=blog", "[]");
     let empty = user.flynn("-a blog backup").await;
@@ -185,8 +184,6 @@ async fn mistakes_and_older_clusters_get_clear_errors() {
             "-a shop backup restore --identity AGE-SECRET-KEY-1X",
             "could not read the file of --identity",
         ),
-        ("-a shop backup restore", "this cluster's version does not support restoring single apps"),
-        ("backup restores", "this cluster's version does not support restoring single apps"),
     ] {
         let output = user.flynn(words).await;
         assert!(output.status == 1 && output.err.contains(error), "{words}: {output:?}");

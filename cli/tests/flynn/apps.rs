@@ -33,7 +33,7 @@ async fn info_shows_everything_that_belongs_to_the_app() {
     let (demo, postgres, redis) = with_summary().await;
     demo.succeeds("-a demo scale web=1").await;
     demo.scheduler.set_rule(|_| fixture::JobBehaviour::Hang);
-    demo.succeeds("-a demo scale -n web=2").await;
+    demo.succeeds("-a demo scale -d web=2").await;
     let lines = [
         "1| === demo",
         "1| Web URL:  http://demo.example.test",
@@ -53,9 +53,6 @@ async fn info_shows_everything_that_belongs_to_the_app() {
     let pushed = demo.succeeds("-a demo info").await;
     assert_eq!(pushed.rows()[1], "Git URL: https://git.gold.test/demo.git");
     demo.check("-a nope info", 1, &["2| error: app \"nope\" not found"]).await;
-    // An older controller has no summary.
-    demo.proxy.lack_once("GET /apps/gone/info").lack_once("GET /apps/gone");
-    demo.check("-a gone info", 1, &["2| controller: resource not found"]).await;
 }
 
 #[tokio::test]
@@ -105,8 +102,6 @@ async fn rename_updates_only_the_apps_remotes() {
     release["processes"]["web"]["service"] = json!("demo-web");
     let demo = Demo::with(release, json!({})).await;
     let user = &demo.user;
-    demo.proxy.lack_once("POST /apps/demo/rename");
-    demo.fails("-a demo rename store", "flynn-host update").await;
     for command in [
         "init -q",
         "remote add live https://git.gold.test/demo.git",

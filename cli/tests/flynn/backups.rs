@@ -9,7 +9,6 @@ use crate::demo::Demo;
 use crate::invocation::TestUser;
 
 const ARCHIVE: &str = "the archive";
-const PERSISTENT: &str = "GET /apps/controller/volumes/persistent";
 const EXCLUDED: &str = "Not in the backup: the files in demo web:/data";
 
 /// A cluster with one volume. `request` returns `body`, and the controller reports `failures` and the digest of [`ARCHIVE`].
@@ -45,20 +44,9 @@ async fn no_volumes_names_the_excluded_volumes() {
 }
 
 #[tokio::test]
-async fn quiet_still_warns_if_the_controller_cannot_back_up_volumes() {
-    let controller = cluster("GET /backup", ARCHIVE, &[]).await;
-    let user = TestUser::with(&controller);
-    let warning = format!("2| warning: this cluster's version cannot back up volumes. {EXCLUDED}");
-    TestUser::check(&user.flynn("cluster backup -q -f b.tar").await, 0, &[&warning]);
-    controller.answer(PERSISTENT, "[]");
-    TestUser::check(&user.flynn("cluster backup -q -f b.tar").await, 0, &[]);
-}
-
-#[tokio::test]
 async fn a_backup_without_a_volume_is_incomplete_and_displaces_no_complete_one() {
     let failure = "volume web:/data of app demo is not in the backup: host1 is down";
     let controller = cluster("GET /backup", ARCHIVE, &[failure]).await;
-    controller.answer(PERSISTENT, "[]");
     let user = TestUser::with(&controller);
     let directory = user.home.path().join("backups");
     let id = hex::encode(&Sha512::digest(Q)[..4]);
@@ -120,11 +108,6 @@ async fn the_controller_learns_whether_a_backup_was_stored() {
 async fn the_schedule_is_shown_with_its_failures() {
     let controller = Controller::start().await;
     let user = TestUser::with(&controller);
-    let old = [
-        "2| error: this cluster's version does not support backup schedules",
-        "2| hint: update the cluster with `flynn-host update`",
-    ];
-    TestUser::check(&user.flynn("cluster backup schedule").await, 1, &old);
     let drill = json!({ "id": A, "state": "failed", "error": "no rows" });
     let schedule = json!({ "settings": { "location": "s3://b/p" }, "last_drill": drill });
     controller.answer("GET /backup/schedule", &schedule.to_string());
@@ -170,12 +153,8 @@ async fn replacing_a_schedule_drops_neither_backups_nor_encryption_by_omission()
 }
 
 #[tokio::test]
-async fn a_cluster_of_an_earlier_version_is_not_held() {
-    Demo::start().await.check("cluster hold", 0, &["1| not held"]).await;
-    let controller = Controller::start().await;
-    let user = TestUser::with(&controller);
-    let shown = user.flynn("cluster hold").await;
-    assert_eq!((shown.status, shown.out.as_str()), (0, "not held\n"));
-    let refused = user.flynn("cluster hold release").await;
-    assert!(refused.status == 1 && refused.err.contains("on a host of the copy"), "{refused:?}");
+async fn a_cluster_that_was_not_restored_is_not_held() {
+    let demo = Demo::start().await;
+    demo.check("cluster hold", 0, &["1| not held"]).await;
+    demo.fails("cluster hold release", "on a host of the copy").await;
 }

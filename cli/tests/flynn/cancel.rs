@@ -57,7 +57,7 @@ async fn cancel_and_rollback_return_to_the_old_release() {
             let done = "2| Canceled the deployment of v2 (Set HANG). v1 is the current release.";
             demo.check(&format!("-a demo {words}"), 0, &[done]).await;
         };
-        let error = ["2| the deployment of v2 (Set HANG) was canceled by dev@example.com"];
+        let error = ["2| error: the deployment of v2 (Set HANG) was canceled by dev@example.com"];
         tokio::join!(demo.check("-a demo env set HANG=1", 1, &error), cancel);
         assert_first_release_runs(&demo).await;
         demo.fails("-a demo deployment cancel", "demo has no deployment in progress").await;
@@ -80,7 +80,7 @@ async fn a_newer_change_replaces_a_stuck_deployment() {
         demo.check("-a demo env set FIXED=1", 0, &lines).await;
     };
     let error = [
-        "2| the deployment of v2 (Set HANG) was replaced by a newer change: its jobs had not come up, and its change was not applied",
+        "2| error: the deployment of v2 (Set HANG) was replaced by a newer change: its jobs had not come up, and its change was not applied",
     ];
     tokio::join!(demo.check("-a demo env set HANG=1", 1, &error), correct);
     assert_eq!(json!(demo.env("demo").await), json!({"FOO": "bar", "FIXED": "1"}));
@@ -159,7 +159,7 @@ async fn only_a_terminal_shows_the_cause_of_a_wait() {
     let (output, ()) = tokio::join!(user.flynn("-a demo env set A=1"), cancel);
     let lines = [
         "2| Waiting for web: listens on 127.0.0.1:3000; …",
-        "2| the deployment of v2 (Set A) was canceled",
+        "2| error: the deployment of v2 (Set A) was canceled",
     ];
     TestUser::check(&output, 1, &lines);
 }

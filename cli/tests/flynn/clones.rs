@@ -36,8 +36,6 @@ async fn a_clone_gets_its_own_database_and_data_only_on_request() {
 
     demo.fails("-a demo clone full", "full").await;
     demo.fails("-a demo clone -p shop copy", "use either -a or -p").await;
-    demo.proxy.lack_once("POST /clones");
-    demo.fails("-a demo clone copy", "flynn-host update").await;
     demo.log_in("deployer", On::Team("default")).await;
     demo.fails("-a demo clone copy", "admin").await;
 }

@@ -19,7 +19,7 @@ async fn g47_g48_clusters_are_added_and_removed() {
     let user = TestUser::new();
     let added = "2| Cluster \"foo\" added and set as default.";
     TestUser::check(&user.flynn("cluster add --no-git -p AAAA foo foo.test k").await, 0, &[added]);
-    let taken = "2| Cluster \"foo\" already exists in ~/.flynnrc";
+    let taken = "2| error: Cluster \"foo\" already exists in ~/.flynnrc";
     TestUser::check(&user.flynn("cluster add --no-git foo x.test k").await, 1, &[taken]);
     let added = "2| Cluster \"bar\" added and set as default.";
     TestUser::check(
@@ -27,7 +27,8 @@ async fn g47_g48_clusters_are_added_and_removed() {
         0,
         &[added],
     );
-    let conflict = "2| The cluster name and/or URLs conflict with multiple existing clusters.";
+    let conflict =
+        "2| error: The cluster name and/or URLs conflict with multiple existing clusters.";
     TestUser::check(&user.flynn("cluster add -f --no-git foo bar.test k").await, 1, &[conflict]);
     let rows = [
         "1| NAME  CONTROLLER URL               GIT URL  IMAGE URL",
@@ -42,7 +43,7 @@ async fn g47_g48_clusters_are_added_and_removed() {
          [[cluster]]\n  Name = \"bar\"\n  Key = \"k2\"\n  ControllerURL = \"https://controller.bar.test\"\n  \
          GitURL = \"\"\n  ImageURL = \"https://images.bar.test\"\n\n"
     );
-    let missing = "2| Cluster \"zz\" does not exist and cannot be set as default.";
+    let missing = "2| error: Cluster \"zz\" does not exist and cannot be set as default.";
     TestUser::check(&user.flynn("cluster default zz").await, 1, &[missing]);
     let rows = ["1| NAME  URL", "1| bar   https://controller.bar.test  (default)"];
     TestUser::check(&user.flynn("cluster default").await, 0, &rows);
@@ -111,7 +112,7 @@ async fn help_lists_the_commands_and_their_options() {
     let json: serde_json::Value =
         serde_json::from_str(&user.flynn("help --json").await.out).unwrap();
     assert!(json["ps"].as_str().unwrap().contains("flynn ps [-a]"));
-    let unknown = "2| zz is not a flynn command. See 'flynn help'";
+    let unknown = "2| error: zz is not a flynn command. See 'flynn help'";
     TestUser::check(&user.flynn("help zz").await, 1, &[unknown]);
     let usage = [
         "1| usage: flynn env [list] [-t <proc>] [--json]",

@@ -301,16 +301,6 @@ async fn a_repository_is_deployed_through_a_private_app() {
 }
 
 #[tokio::test]
-async fn an_older_cluster_is_named_as_the_cause() {
-    let controller = Controller::start().await;
-    let user = TestUser::with(&controller);
-    for words in ["compose ls", "compose -p shop down", "compose -p shop link", "template list"] {
-        let output = user.flynn(words).await;
-        assert!(output.err.contains("hint: update the cluster"), "{words}: {output:?}");
-    }
-}
-
-#[tokio::test]
 async fn a_project_is_exported_and_imported_under_another_name() {
     let setup = Setup::start().await;
     let own = format!("shop-web.{}", fixture::DOMAIN);
@@ -514,23 +504,6 @@ async fn run_names_the_undeployed_files_that_it_copies_into_a_volume() {
     let warning = "warning: web: The job copies these undeployed files into volumes that the running service \
                    uses: /data/edited, /data/new\n";
     assert!(output.err.contains(warning), "{output:?}");
-}
-
-#[tokio::test]
-async fn run_on_an_older_controller_is_refused_only_for_a_changed_service() {
-    let mut setup = Setup::with_shop().await;
-    setup.succeeds("compose up -y").await;
-    for (greeting, status) in [("hello", 0), ("changed", 1)] {
-        let old = Controller::in_front_of(&setup.cluster).await;
-        old.answer("POST /compose/shop/plan", r#"{"project": "shop"}"#)
-            .forward("POST /compose/shop/plan");
-        setup.user = TestUser::at(&old.url, fixture::KEY);
-        setup.write("compose.yaml", SHOP);
-        setup.export("GREETING", greeting);
-        let output = setup.user.flynn("compose run -d web migrate").await;
-        assert_eq!(output.status, status, "{output:?}");
-        assert_eq!(output.err.contains("flynn compose up web"), status == 1, "{output:?}");
-    }
 }
 
 #[tokio::test]

@@ -1,6 +1,5 @@
 //! Docker Compose's commands and options in `flynn compose`.
 
-use cli::internals::commands::Command;
 use cli::internals::compose_docker::{DOCKER_COMPOSE, Flag, Support};
 use serde_json::json;
 
@@ -134,16 +133,6 @@ fn the_manual_has_the_table() {
     assert!(page == updated, "{PAGE} is stale: run this test with UPDATE_DOCS=1");
 }
 
-#[test]
-fn abbreviations_keep_their_meaning() {
-    let lines = "--proj p ps,--project- p ps,up --no web,up --re,up --w,up --al,up --proj p,plan --proje p,\
-        logs --n 5,run --r web,exec --n web,down --r,config --f json,list --d";
-    for line in lines.split(',') {
-        let parsed = Command::Compose.definition().try_get_matches_from(line.split(' '));
-        assert_eq!(parsed.err().map(|it| it.to_string()), None, "{line}");
-    }
-}
-
 #[tokio::test]
 async fn naming_a_service_enables_it_and_its_dependencies_without_their_profile() {
     let setup = shop().await;
@@ -220,7 +209,7 @@ async fn exec_cp_and_logs_address_the_services_app() {
     let exec = "POST /apps/shop-store/jobs/web/exec";
     proxy.answer_status(exec, 404, "");
     let words = "compose -p shop exec -u www -w /srv -e A=1 -e SHELL_VALUE store id -u";
-    setup.fails(words, "hint: update the cluster").await;
+    setup.fails(words, "not found").await;
     let body = proxy.last_body(exec);
     assert_eq!(
         json!([body["user"], body["working_dir"], body["env"], body["args"]]),
@@ -228,7 +217,7 @@ async fn exec_cp_and_logs_address_the_services_app() {
     );
     let copy = "POST /apps/shop-store/jobs/web.2/copy";
     proxy.answer_status(copy, 404, "");
-    setup.fails("compose -p shop cp --index 2 store:a:b .", "hint: update the cluster").await;
+    setup.fails("compose -p shop cp --index 2 store:a:b .", "not found").await;
     assert_eq!(proxy.last_body(copy), json!({"direction": "download", "path": "/a:b"}));
     setup.fails("compose -p shop cp a b", "must be SERVICE:PATH").await;
 
@@ -252,22 +241,4 @@ async fn exec_cp_and_logs_address_the_services_app() {
         matches!(warnings[..], [only] if only.starts_with("warning: store, web: ")),
         "{output:?}"
     );
-}
-
-#[tokio::test]
-async fn an_older_controller_waits_for_a_detached_up_and_lacks_start() {
-    let mut setup = shop().await;
-    let old = Controller::in_front_of(&setup.cluster).await;
-    setup.user = TestUser::at(&old.url, fixture::KEY);
-    setup.write("compose.yaml", "name: shop\nservices: {web: {image: shop}}");
-    let refusal = |field: &str| {
-        json!({"code": "validation_error", "message": "invalid", "detail": {"field": field}})
-            .to_string()
-    };
-    let plan = "POST /compose/shop/plan";
-    old.answer_status(plan, 400, &refusal("selection"));
-    old.answer_status(plan, 400, &refusal("until_started")).forward(plan);
-    setup.fails("compose start", "does not support `compose start`").await;
-    setup.succeeds("compose up -y -d").await;
-    assert_eq!(running(&setup).await, "web=1");
 }

@@ -3,7 +3,6 @@
 use fixture::{On, TestCluster, eventually};
 use kit_backup::age::Identity;
 
-use crate::controller::Controller;
 use crate::invocation::TestUser;
 
 const APP: &str = "postgres-backup";
@@ -61,16 +60,4 @@ async fn enable_reports_the_result_and_continues_without_its_client() {
     let admin = cluster.user("ada", "admin", On::Team("red")).await;
     let output = TestUser::with_key(&cluster, &admin.token).flynn("pg backups enable /wal").await;
     assert!(output.status == 1 && output.err.contains("cluster-admin"), "{output:?}");
-}
-
-#[tokio::test]
-async fn enable_needs_a_controller_with_the_operation() {
-    let controller = Controller::start().await;
-    controller.answer_status("POST /backup/setups", 404, "");
-    let lines = [
-        "2| error: this cluster's version does not support this client's `pg backups enable`",
-        "2| hint: update the cluster with `flynn-host update`",
-    ];
-    TestUser::check(&TestUser::with(&controller).flynn("pg backups enable /wal").await, 1, &lines);
-    assert_eq!(controller.changes().len(), 1);
 }

@@ -1,5 +1,5 @@
 //! Records requests, and returns scripted responses where the real controller cannot produce them in a test: those
-//! of other versions, of lost connections, and of components that the fixture lacks.
+//! of lost connections, and of components that the fixture lacks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use controller_api::{VERSION, VERSION_HEADER};
 
 /// A scripted controller, listening until the test ends.
 pub(crate) struct Controller {
@@ -34,13 +35,18 @@ struct Script {
     answers: BTreeMap<String, Vec<Reply>>,
     asked: Vec<String>,
     accepts_any_key: bool,
+    /// What the responses report as the controller's version. A real controller's own header is replaced.
+    version: Option<String>,
+    /// How many requests only checked that version. They are not in `asked`.
+    pings: usize,
     /// The key of the last request of each call.
     keys: BTreeMap<String, String>,
 }
 
 impl Controller {
     pub(crate) async fn start() -> Self {
-        let script = Arc::new(Mutex::new(Script::default()));
+        let version = Some(VERSION.to_owned());
+        let script = Arc::new(Mutex::new(Script { version, ..Script::default() }));
         let app = Router::new().fallback(answer).with_state(script.clone());
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("it listens"));
@@ -67,7 +73,7 @@ impl Controller {
         self
     }
 
-    /// Responds to `call` once as an older controller that lacks its endpoint.
+    /// Responds to `call` once with a bare 404.
     pub(crate) fn lack_once(&self, call: &str) -> &Self {
         self.answer_status(call, 404, "").forward(call)
     }
@@ -115,6 +121,14 @@ impl Controller {
         self.script().asked.iter().filter(|asked| !asked.starts_with("GET ")).cloned().collect()
     }
 
+    pub(crate) fn report_version(&self, version: Option<&str>) {
+        self.script().version = version.map(str::to_owned);
+    }
+
+    pub(crate) fn pings(&self) -> usize {
+        self.script().pings
+    }
+
     pub(crate) fn accept_any_key(&self) -> &Self {
         self.script().accepts_any_key = true;
         self
@@ -131,6 +145,16 @@ impl Controller {
 }
 
 async fn answer(State(script): State<Arc<Mutex<Script>>>, request: Request) -> Response {
+    let mut response = respond(&script, request).await;
+    let version = script.lock().unwrap_or_else(PoisonError::into_inner).version.clone();
+    response.headers_mut().remove(VERSION_HEADER);
+    if let Some(version) = version {
+        response.headers_mut().insert(VERSION_HEADER, version.parse().expect("a header's value"));
+    }
+    response
+}
+
+async fn respond(script: &Mutex<Script>, request: Request) -> Response {
     let (parts, body) = request.into_parts();
     let body = to_bytes(body, 1 << 20).await.unwrap_or_default();
     let upstream =
@@ -149,6 +173,10 @@ async fn answer(State(script): State<Arc<Mutex<Script>>>, request: Request) -> R
 
 /// Records a request. Returns its scripted response, or else the real controller.
 fn scripted(script: &mut Script, parts: &Parts, body: &[u8]) -> Result<Reply, kit_http::Client> {
+    if parts.uri.path() == "/ping" {
+        script.pings += 1;
+        return Ok(Reply::empty(StatusCode::OK));
+    }
     let key = parts.headers.get("authorization").and_then(|value| value.to_str().ok());
     let mut call = format!("{} {}", parts.method, parts.uri);
     // The name of a snapshot differs in every run.

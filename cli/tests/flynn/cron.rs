@@ -30,14 +30,13 @@ async fn schedules_are_added_and_listed() {
     demo.succeeds("-a demo cron add @daily -- echo -n it's $HOME").await;
     assert!(demo.succeeds("-a demo cron").await.out.contains(r#" echo -n "it's" '$HOME'"#));
 
-    let old = TestUser::with(&Controller::start().await);
+    let user = TestUser::with(&Controller::start().await);
     for (words, message) in [
         ("cron add 0 3 * * * report", "hint: put it in quotes"),
         ("cron add @daily report --time-limit 5x", "expected a duration"),
         ("cron add @daily report --time-limit 99999d", "the duration is too long"),
-        ("cron history", "does not support schedules"),
     ] {
-        let output = old.flynn(&format!("-a demo {words}")).await;
+        let output = user.flynn(&format!("-a demo {words}")).await;
         assert!(output.status != 0 && output.err.contains(message), "{words}: {output:?}");
     }
 }
@@ -49,11 +48,6 @@ async fn a_job_with_retries_prints_each_attempt_and_exits_with_the_last_status()
     let user = TestUser::with(&controller);
     let release = json!({"id": R, "app_id": A, "artifacts": [R2], "meta": {"git": "true"}});
     controller.answer("GET /apps/demo/release", &release.to_string());
-    let refused = user.flynn("-a demo run -d --time-limit 5m migrate").await;
-    assert!(
-        refused.err.contains("does not support") && controller.changes().is_empty(),
-        "{refused:?}"
-    );
 
     let run = |state, job, status| {
         let error = format!("exited with status {status}");

@@ -2,10 +2,7 @@
 
 use serde_json::json;
 
-use crate::accounts::check_error;
-use crate::controller::Controller;
 use crate::demo::{Demo, text};
-use crate::invocation::TestUser;
 
 /// The fake host delivers nothing, so nothing is sent to the addresses in these tests.
 async fn start() -> Demo {
@@ -33,8 +30,6 @@ async fn drains_are_added_from_stdin_listed_and_removed() {
     );
     demo.succeeds("-a demo drain add https://twin:s3cret@127.0.0.1:1").await;
 
-    let old = TestUser::with(&Controller::start().await);
-    check_error(&old.flynn("drain --all-apps").await, "does not support log drains");
     for (words, message) in [
         ("-a demo drain add https://h --header s3cret", "a header has no colon"),
         ("-a demo drain add https://h --header @-", "stdin is empty"),
@@ -92,8 +87,9 @@ async fn sinks_have_the_texts_of_the_original_and_networks_are_allowed() {
 
     let demo = start().await;
     let add = "cluster log-sink add syslog";
-    demo.check(&format!("{add} http://h"), 1, &["2| Invalid syslog protocol: http"]).await;
-    demo.check(&format!("{add} --format x syslog://h"), 1, &["2| Invalid syslog format: x"]).await;
+    demo.check(&format!("{add} http://h"), 1, &["2| error: invalid syslog protocol: http"]).await;
+    demo.check(&format!("{add} --format x syslog://h"), 1, &["2| error: invalid syslog format: x"])
+        .await;
     let added = demo.succeeds(&format!("{add} --use-ids syslog+tls://127.0.0.1:1/ pre")).await;
     let id = text(&demo.get("/sinks").await.ok()[0]["id"]);
     assert_eq!(added.err, format!("Created sink {id}.\n"));

@@ -156,7 +156,7 @@ async fn the_list_shows_engine_version_hosts_and_last_backup() {
     );
     assert!(rows.contains(&row(&main, "4B REDIS_URL Valkey 1.2.3 host1,host2 -")), "{rows:?}");
 
-    // A backup needs real database servers, and an older provider reports no usage.
+    // A backup needs real database servers, and an external provider reports no usage.
     let saved =
         json!({"bytes": 2048, "backed_up_at": chrono::Utc::now() - chrono::TimeDelta::hours(3)});
     demo.proxy.answer(&usage(&main), &saved.to_string()).lack_once(&usage(&cache));
@@ -351,16 +351,8 @@ async fn commands_that_cannot_work_name_the_next_step() {
     ] {
         demo.fails(words, message).await;
     }
-    // An older controller has neither tunnels nor this endpoint.
     demo.proxy
         .answer("GET /providers/redis/status", r#"{"started":true,"description":{"dumps":true}}"#);
-    demo.proxy.answer_status(
-        &format!("GET /apps/demo/resources/{}/info", text(&main["id"])),
-        404,
-        "",
-    );
-    demo.fails("-a demo redis info", "does not support this command\nhint: update the cluster")
-        .await;
-    demo.fails("-a demo redis tunnel", "does not support this command").await;
+    demo.fails("-a demo redis tunnel", "the redis provider offers no tunnels").await;
     assert_eq!(demo.release("demo").await["number"], 3);
 }

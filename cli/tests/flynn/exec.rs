@@ -2,6 +2,7 @@
 
 use std::fs;
 
+use controller_api::{VERSION, VERSION_HEADER};
 use host_api::frame::{ServerFrame, Stream};
 use tar::EntryType::{self, Directory, Link, Regular, Symlink};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -16,13 +17,22 @@ async fn flynn(user: &TestUser, words: &str, frames: &[ServerFrame]) -> (Command
     user.write_rc(&format!(
         "[[cluster]]\nName = \"default\"\nKey = \"kk\"\nControllerURL = \"{url}\"\n"
     ));
+    let version = format!("{VERSION_HEADER}: {VERSION}\r\n");
     let serve = async {
         let (mut connection, mut request) = (listener.accept().await.unwrap().0, Vec::new());
         while !request.ends_with(b"}") {
             assert_ne!(connection.read_buf(&mut request).await.unwrap(), 0);
+            if request.starts_with(b"GET /ping ") && request.ends_with(b"\r\n\r\n") {
+                let pong = format!(
+                    "HTTP/1.1 200 OK\r\n{version}Content-Length: 0\r\nConnection: close\r\n\r\n"
+                );
+                connection.write_all(pong.as_bytes()).await.unwrap();
+                connection = listener.accept().await.unwrap().0;
+                request.clear();
+            }
         }
         let mut response =
-            b"HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: flynn-attach/0\r\n\r\n".to_vec();
+            format!("HTTP/1.1 101 Switching Protocols\r\n{version}Connection: upgrade\r\nUpgrade: flynn-attach/0\r\n\r\n").into_bytes();
         response.extend(frames.iter().flat_map(|frame| frame.encode()));
         // The client may leave before the last frame.
         drop(connection.write_all(&response).await);
@@ -96,7 +106,7 @@ async fn a_download_succeeds_only_if_it_is_complete() {
 }
 
 #[tokio::test]
-async fn mistakes_and_old_clusters_are_explained() {
+async fn mistakes_are_explained() {
     let user = TestUser::with(&Controller::start().await);
     for (words, error) in [
         ("cp a b", "exactly one of the two paths must be JOB:PATH"),
@@ -105,11 +115,11 @@ async fn mistakes_and_old_clusters_are_explained() {
         ("cp - web:/a", "cannot copy from stdin or to stdout"),
         ("cp 12:30.sql web:/data", "as ./NAME"),
         ("cp -r web:/data/* .", "are not expanded"),
-        ("exec -it web", "flynn-host update"),
+        ("exec -it web", "not found"),
         ("cp web: .", "a path is empty"),
         ("cp ./no:file web:/data", "no:file: No such file or directory"),
-        ("cp web:/data .", "flynn-host update"),
-        ("exec web ls -l", "flynn-host update"),
+        ("cp web:/data .", "not found"),
+        ("exec web ls -l", "not found"),
     ] {
         let output = user.flynn(&format!("-a demo {words}")).await;
         assert!(output.status == 1 && output.err.contains(error), "{words}: {output:?}");

@@ -129,9 +129,6 @@ async fn settings_are_imported_or_named() {
     assert!(!String::from_utf8_lossy(&entries(&demo.user)["demo/app.json"]).contains("Heroku"));
     let drains = demo.api().drains(Some("copy")).await.unwrap();
     assert_eq!(Vec::from_iter(drains.iter().map(|it| &it.url)), ["syslog://127.0.0.1:514"]);
-
-    demo.proxy.lack_once("POST /imports");
-    demo.fails("import -f e.tar -n old", "import with the client of the cluster's version").await;
 }
 
 #[tokio::test]

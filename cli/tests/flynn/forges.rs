@@ -68,12 +68,6 @@ async fn forges_print_their_setup_and_previews_their_next_step() {
     assert_eq!(user.flynn("-a demo preview env").await.out, "A=1\nB=2\n");
     let declined = user.flynn_answering("-a demo delete", "no\n").await;
     assert!(declined.err.contains("\n  preview demo-pr-7, with its databases"), "{declined:?}");
-    controller.lack_once("POST /apps/demo/forge/builds");
-    let old = user.flynn("-a demo forge deploy").await;
-    assert!(
-        old.status == 1 && old.err.contains("does not support deploying from a forge"),
-        "{old:?}"
-    );
 }
 
 #[tokio::test]

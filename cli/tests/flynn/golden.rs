@@ -16,7 +16,7 @@ async fn g1_to_g6_bad_usage_and_no_cluster() {
     TestUser::check(
         &user.flynn("foo").await,
         1,
-        &["2| foo is not a flynn command. See 'flynn help'"],
+        &["2| error: foo is not a flynn command. See 'flynn help'"],
     );
     let usage = "1| usage: flynn ps [-a] [-c] [-q] [-t <type>] [--json]";
     TestUser::check(
@@ -26,15 +26,16 @@ async fn g1_to_g6_bad_usage_and_no_cluster() {
     );
     TestUser::check(&user.flynn("version").await, 0, &["1| dev"]);
     TestUser::check(&user.flynn("--version").await, 0, &["1| dev"]);
-    TestUser::check(&user.flynn("apps").await, 1, &["2| no clusters configured"]);
+    TestUser::check(&user.flynn("apps").await, 1, &["2| error: no clusters configured"]);
     let user = TestUser::with(&Controller::start().await);
-    TestUser::check(&user.flynn("-c zz apps").await, 1, &["2| unknown cluster \"zz\""]);
+    TestUser::check(&user.flynn("-c zz apps").await, 1, &["2| error: unknown cluster \"zz\""]);
 }
 
 #[tokio::test]
 async fn g7_to_g11_apps() {
     let demo = Demo::start().await;
-    let no_app = "2| no app found, run from a repo with a flynn remote or specify one with -a";
+    let no_app =
+        "2| error: no app found, run from a repo with a flynn remote or specify one with -a";
     demo.check("ps", 1, &[no_app]).await;
     let rows = [format!("1| ID{}  NAME", " ".repeat(34)), format!("1| {}  demo", demo.id)];
     demo.check("apps", 0, &rows.each_ref().map(String::as_str)).await;
@@ -46,14 +47,6 @@ async fn g7_to_g11_apps() {
     let start =
         "=== new\nGit URL:  https://git.gold.test/new.git\nWeb URL:  http://new.example.test\n";
     assert!(info.starts_with(start), "{info}");
-
-    // The original's controller has no summary, and does not say what is missing.
-    demo.proxy.lack_once("GET /apps/nope/jobs").answer_status("GET /apps/new/info", 404, "");
-    demo.check("-a nope ps", 1, &["2| controller: resource not found"]).await;
-    assert_eq!(demo.succeeds("-a new info").await.out, start);
-    demo.proxy.lack_once("GET /apps/new/routes");
-    demo.check("-a new info", 0, &["1| === new", "1| Git URL:  https://git.gold.test/new.git"])
-        .await;
 }
 
 #[tokio::test]
@@ -106,25 +99,29 @@ async fn pending_jobs_show_a_reason() {
 async fn g14_to_g18_environment() {
     let demo = Demo::start().await;
     demo.check("-a demo env get -t web WEBVAR", 0, &["1| 1"]).await;
-    demo.check("-a demo env get NOPE", 1, &["2| var \"NOPE\" not found in release \"{release}\""])
-        .await;
+    demo.check(
+        "-a demo env get NOPE",
+        1,
+        &["2| error: var \"NOPE\" not found in release \"{release}\""],
+    )
+    .await;
     demo.check(
         "-a demo env get -t zz FOO",
         1,
-        &["2| process type \"zz\" not found in release {release}"],
+        &["2| error: process type \"zz\" not found in release {release}"],
     )
     .await;
     demo.check("-a demo env -t web", 0, &["1| FOO=bar", "1| WEBVAR=1"]).await;
     let created = "2| Created release {release}.";
     demo.check("-a demo env set A=1 B=x~y", 0, &["2| Released v2: Set A, B", created]).await;
     assert_eq!(json!(demo.env("demo").await), json!({"A": "1", "B": "x y", "FOO": "bar"}));
-    demo.check("-a demo env set bad", 1, &["2| invalid var format: \"bad\""]).await;
+    demo.check("-a demo env set bad", 1, &["2| error: invalid var format: \"bad\""]).await;
     demo.check("-a demo env unset WEBVAR -t web", 0, &["2| Released v3: …", created]).await;
     assert!(demo.release("demo").await["processes"]["web"].get("env").is_none());
     demo.check(
         "-a demo env set -t zz A=1",
         1,
-        &["2| process \"zz\" in release {release} not found"],
+        &["2| error: process \"zz\" in release {release} not found"],
     )
     .await;
 }
@@ -147,9 +144,9 @@ async fn g19_to_g22_limits() {
     demo.check("-a demo limit set worker memory=512", 0, &[created, unit, released]).await;
     let warning = "2| Warning: \"new\" is not an existing process type, setting anyway";
     demo.check("-a demo limit set new memory=1.5GB", 0, &[created, released, warning]).await;
-    let unknown = "2| invalid resource limit type: [\"bogus\" \"1\"]";
+    let unknown = "2| error: invalid resource limit type: [\"bogus\" \"1\"]";
     demo.check("-a demo limit set web bogus=1", 1, &[unknown]).await;
-    demo.check("-a demo limit -t zz", 1, &["2| unknown process type \"zz\""]).await;
+    demo.check("-a demo limit -t zz", 1, &["2| error: unknown process type \"zz\""]).await;
 }
 
 #[tokio::test]
@@ -157,12 +154,17 @@ async fn g23_g24_counts() {
     let demo = Demo::running().await;
     demo.check("-a demo scale", 0, &["1| web=1 worker=0"]).await;
     demo.check("-a demo scale --all", 0, &["1| {release} (current)", "1| web=1"]).await;
-    let conflict = "2| ERROR: Can't use --all in combination with --release";
+    let conflict = "2| error: --all cannot be combined with --release";
     demo.check("-a demo scale --all --release R", 1, &[conflict]).await;
-    demo.check("-a demo scale --all web=3", 1, &["2| ERROR: Can't use --all when scaling"]).await;
-    demo.empty_app("x").await;
-    demo.check("-a x scale web=1", 1, &["2| No app release, specify a release with --release"])
+    demo.check("-a demo scale --all web=3", 1, &["2| error: --all cannot be used when scaling"])
         .await;
+    demo.empty_app("x").await;
+    demo.check(
+        "-a x scale web=1",
+        1,
+        &["2| error: no app release, specify a release with --release"],
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -193,7 +195,7 @@ async fn a_replaced_scale_request_names_the_cause() {
     let replace = async {
         let is_starting = async || demo.get("/apps/demo/jobs").await.body.contains("starting");
         fixture::eventually("the job starts", is_starting).await;
-        demo.succeeds("-a demo scale -n web=3").await;
+        demo.succeeds("-a demo scale -d web=3").await;
     };
     tokio::join!(demo.fails("-a demo scale web=2", "a later request has replaced it"), replace);
 }
@@ -201,11 +203,11 @@ async fn a_replaced_scale_request_names_the_cause() {
 #[tokio::test]
 async fn g26_to_g29_other_ways_to_scale() {
     let demo = Demo::with(crate::demo::release(), json!({"web": 3, "worker": 1})).await;
-    demo.check("-a demo scale -n worker=0", 0, &["1| scaling worker: 1=>0", "1| "]).await;
-    demo.check("-a demo scale -n web=3", 0, &["1| scaling ", "1| "]).await;
-    demo.check("-a demo scale zz=1 aa=2", 1, &["2| ERROR: unknown process types: \"zz\", \"aa\""])
+    demo.check("-a demo scale -d worker=0", 0, &["1| scaling worker: 1=>0", "1| "]).await;
+    demo.check("-a demo scale -d web=3", 0, &["1| scaling ", "1| "]).await;
+    demo.check("-a demo scale zz=1 aa=2", 1, &["2| error: unknown process types: \"zz\", \"aa\""])
         .await;
-    demo.check("-a demo scale web=x", 1, &["2| ERROR: could not parse quantity in \"web=x\""])
+    demo.check("-a demo scale web=x", 1, &["2| error: could not parse quantity in \"web=x\""])
         .await;
     demo.check("-a demo scale", 0, &["1| web=3 worker=0"]).await;
 }
@@ -227,7 +229,7 @@ async fn g30_to_g33_releases_and_deployments() {
     demo.check("-a demo release show", 0, &shown).await;
     demo.check("-a demo release -q", 0, &["1| {release}"]).await;
     let first = &demo.first;
-    let refused = "2| validation_error: cannot delete current app release";
+    let refused = "2| error: cannot delete current app release";
     demo.check(&format!("-a demo release delete -y {first}"), 1, &[refused]).await;
     let other = demo.post("/releases", &json!({"app_id": demo.id}).to_string()).await.field("id");
     let deleted = format!("2| Deleted release {other} (deleted 0 files)");
@@ -243,10 +245,10 @@ async fn g30_to_g33_releases_and_deployments() {
     demo.check(
         "-a demo release rollback -y",
         1,
-        &["2| Not enough releases to perform a rollback."],
+        &["2| error: not enough releases to perform a rollback"],
     )
     .await;
-    let current = "2| Release id given is the current release.";
+    let current = "2| error: that is the current release";
     demo.check(&format!("-a demo release rollback -y {first}"), 1, &[current]).await;
 }
 
@@ -268,10 +270,11 @@ async fn g34_to_g37_routes() {
         format!("1| http:a.gold.test  demo-web  http/{http}  false   false   /"),
     ];
     demo.check("-a demo route", 0, &rows.each_ref().map(String::as_str)).await;
-    let both = "2| Both the TLS certificate AND private key need to be specified";
+    let both = "2| error: both the TLS certificate and its private key are required";
     demo.check("-a demo route add http -c x b.com", 1, &[both]).await;
-    demo.check("-a demo route update xx/1 --sticky", 1, &["2| Route type xx not supported."]).await;
-    let duplicate = ["2| conflict: Duplicate route", "2| hint: … flynn route update a.gold.test"];
+    demo.check("-a demo route update xx/1 --sticky", 1, &["2| error: unsupported route type xx"])
+        .await;
+    let duplicate = ["2| error: Duplicate route", "2| hint: … flynn route update a.gold.test"];
     demo.check("-a demo route add http a.gold.test", 1, &duplicate).await;
 }
 
@@ -289,7 +292,7 @@ async fn g38_g39_providers_and_resources() {
     assert!(output.err.ends_with(&created), "{output:?}");
     let second = demo.post("/providers/tp/resources", r#"{"apps":["demo"]}"#).await.field("id");
     let lines = [
-        "2| App has more than one resource for tp, specify resource ID",
+        "2| error: the app has more than one resource for tp, specify resource ID",
         &format!("2| hint: to remove this one: flynn -a demo resource remove tp {second}"),
         &format!("2| hint: to remove REDIS_URL: flynn -a demo resource remove tp {first}"),
     ];
@@ -356,7 +359,7 @@ async fn followed_log_resumes_after_a_disconnect() {
         r#"{"code":"not_found","message":"gone"}"#,
     );
     let done = user.flynn("-a web log -f -r -n 2").await;
-    let gone = "2| not_found: gone";
+    let gone = "2| error: gone";
     TestUser::check(&done, 1, &["1| a 2", "1| a 2", "1| b 3", "1| a 4", "1| a 4", gone]);
 }
 
@@ -367,8 +370,8 @@ async fn g41_kills() {
     let id = format!("host0-{}", uuid(1));
     let lines = [
         &format!("2| Job {id} killed."),
-        "2| ERROR: could not kill job nope-1: …",
-        "2| Could not kill all jobs.",
+        "2| error: could not kill job nope-1: …",
+        "2| error: could not kill all jobs",
     ];
     demo.check(&format!("-a demo kill {id} nope-1"), 1, &lines).await;
     assert_eq!(demo.host.stopped(), [id]);

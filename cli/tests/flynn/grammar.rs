@@ -97,9 +97,7 @@ fn former_spellings_still_parse() {
         "cluster wildcard off",
         "compose --project-name p plan --json",
         "compose logs --tail 5",
-        "compose up --f compose.yaml",
         "cron run --detached s",
-        "env shared --t t",
         "export --oci f --process web",
         "forge disconnect",
         "group delete g",
@@ -109,10 +107,8 @@ fn former_spellings_still_parse() {
         "ps --type web",
         "redis redis-cli",
         "release delete v1",
-        "run --detached --t 90 --process web",
-        "scale -n web=1",
+        "run --detached --process web",
         "scale --no-wait web=1",
-        "scale web --d",
         "sso disable",
         "team delete t",
         "token revoke t",
@@ -126,6 +122,16 @@ fn former_spellings_still_parse() {
             None,
             "{line}"
         );
+    }
+}
+
+#[test]
+fn options_cannot_be_abbreviated() {
+    for line in ["apps --js", "compose --proj p ps", "log --j web.1", "route update a.test --st"] {
+        let mut words = line.split(' ');
+        let definition = Command::named(words.next().unwrap()).unwrap().definition();
+        let error = definition.try_get_matches_from(words).unwrap_err();
+        assert_eq!(error.kind(), clap::error::ErrorKind::UnknownArgument, "{line}");
     }
 }
 

@@ -48,14 +48,6 @@ async fn an_import_keeps_an_app_private_and_names_its_group() {
 }
 
 #[tokio::test]
-async fn an_older_controller_gets_no_private_app() {
-    let demo = Demo::start().await;
-    demo.proxy.lack_once("GET /groups");
-    demo.fails("create --private tika", "does not support `flynn create --private`").await;
-    demo.assert_unchanged();
-}
-
-#[tokio::test]
 async fn host_aliases_are_set_and_listed() {
     let demo = Demo::start().await;
     demo.check("-a demo host-alias set db FOO", 0, &["2| Released v2: Change host aliases"]).await;

@@ -1,18 +1,13 @@
 //! Deploying container images from Docker, archives and registries.
 
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
-use crate::controller::Controller;
 use crate::demo::Demo;
-use crate::invocation::TestUser;
 use crate::registry::TestRegistry;
 
 /// The digest of the tar in tests/programs/image.
 const LAYER: &str = "f806e881bf11ed408554bcc0a65a5add0b756488b1357469510ffafe17cb3fa8";
-
-fn layer_of(id: &str) -> String {
-    format!(r#"{{"id":"{id}","type":"application/vnd.flynn.image.squashfs.v1","length":4096}}"#)
-}
 
 /// The user has docker. The responses of the cluster's registry are scripted, because the fixture has none.
 async fn start() -> Demo {
@@ -37,20 +32,25 @@ async fn artifact(demo: &Demo) -> Value {
 async fn docker_push_sends_layers_and_makes_a_release() {
     let demo = start().await;
     let artifact = artifact(&demo).await;
-    let upload = format!("POST /layer/{LAYER}");
-    demo.proxy.answer(&upload, &layer_of("aa11")).answer("POST /artifact", &artifact.to_string());
+    let id = crate::demo::text(&artifact["id"]);
+    let config = hex::encode(Sha256::digest(include_bytes!("../programs/image/config.json")));
+    for app in ["new", "demo"] {
+        let begin = format!("POST /v2/{app}/deploy/blobs/uploads/");
+        demo.proxy.answer_headers(&begin, 202, &[("location", "/upload/1?state=x")], "");
+        let put = format!("PUT /v2/{app}/deploy/manifests/latest");
+        demo.proxy.answer_headers(&put, 201, &[("flynn-artifact", &id)], "");
+    }
+    let upload = format!("PUT /upload/1?state=x&digest=sha256%3A{LAYER}");
+    demo.proxy.answer_status(&upload, 201, "");
+    demo.proxy.answer_status(&format!("PUT /upload/1?state=x&digest=sha256%3A{config}"), 201, "");
     let lines = [
         "2| deploying Docker image: img:1",
         "2| exporting image with 'docker save img:1'",
-        &format!("2| uploading layer {LAYER}"),
+        "2| Uploading layer 1 of 1 (…)",
         "2| Released v1: Deploy …",
         "2| Docker image deployed, scale it with 'flynn scale app=N'",
     ];
     demo.check("-a new docker push img:1", 0, &lines).await;
-    let manifest = demo.proxy.last_body("POST /artifact");
-    let start = &manifest["entrypoints"]["_default"];
-    assert_eq!((&start["cwd"], &start["user"]), (&"/srv".into(), &"web".into()));
-    assert_eq!(manifest["rootfs"][0]["layers"][0]["id"], "aa11");
     let release = demo.release("new").await;
     assert_eq!(release["artifacts"][0], artifact["id"]);
     assert_eq!((&release["env"]["FOO"], &release["env"]["TAB"]), (&"BAR".into(), &"a\tb".into()));
@@ -59,7 +59,7 @@ async fn docker_push_sends_layers_and_makes_a_release() {
     assert_eq!((&app["service"], &app["ports"][0]["port"]), (&"new-web".into(), &3000.into()));
 
     // Existing layers are not uploaded again, and user-set variables are kept.
-    demo.proxy.answer(&format!("GET /layer/{LAYER}"), &layer_of("aa11"));
+    demo.proxy.answer(&format!("HEAD /v2/demo/deploy/blobs/sha256:{LAYER}"), "");
     demo.succeeds("-a demo docker push img:1").await;
     assert_eq!(demo.release("demo").await["artifacts"][0], artifact["id"]);
     assert_eq!(demo.env("demo").await["FOO"], "bar");
@@ -74,26 +74,13 @@ async fn docker_push_errors_are_explained() {
     let user = &mut demo.user;
     let output = user.flynn("-a demo docker push other").await;
     assert!(output.status == 1 && output.err.contains("`docker save other` failed"), "{output:?}");
-    user.environment.path = None;
+    let path = user.environment.path.take();
     let output = user.flynn("-a demo docker push img:1").await;
     assert!(output.err.contains("neither docker nor podman was found"), "{output:?}");
+    user.environment.path = path;
     user.write_rc(&user.read_rc().replace("ImageURL", "X"));
-    let lines =
-        ["2| deploying Docker image: img:1", "2| cluster: missing ImageURL .flynnrc config"];
-    TestUser::check(&user.flynn("-a demo docker push img:1").await, 1, &lines);
+    demo.fails("-a demo docker push img:1", "error: the cluster has no ImageURL").await;
     demo.assert_unchanged();
-}
-
-#[tokio::test]
-async fn logins_go_to_the_clusters_registry() {
-    let user = TestUser::with_images(&Controller::start().await);
-    let output = user.flynn("docker login").await;
-    assert!(output.status == 0 && output.err.starts_with("DEPRECATED"), "{output:?}");
-    let output = user.flynn("docker set-push-url images.gold.test").await;
-    assert!(output.status == 0 && output.err.starts_with("DEPRECATED"), "{output:?}");
-    assert!(user.read_rc().contains("DockerPushURL = \"https://images.gold.test\""));
-    let again = user.flynn("docker set-push-url").await;
-    assert!(again.err.contains("refusing to overwrite"), "{again:?}");
 }
 
 #[tokio::test]

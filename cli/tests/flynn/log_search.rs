@@ -84,22 +84,6 @@ async fn case_is_ignored_on_request() {
 }
 
 #[tokio::test]
-async fn an_old_controller_is_an_error() {
-    let controller = Controller::start().await;
-    let user = TestUser::with(&controller);
-    controller.answer("GET /apps/shop", r#"{"name":"shop"}"#);
-    for (command, feature) in [("--since 2h", "log searches"), ("router on", "router lines")] {
-        let error = format!("2| error: this cluster's version does not support {feature}");
-        let done = user.flynn(&format!("-a shop log {command}")).await;
-        TestUser::check(
-            &done,
-            1,
-            &[&error, "2| hint: update the cluster with `flynn-host update`"],
-        );
-    }
-}
-
-#[tokio::test]
 async fn router_lines_are_switched() {
     let demo = Demo::start().await;
 

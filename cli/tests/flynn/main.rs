@@ -77,6 +77,7 @@ mod templates;
 mod terminal;
 mod unit;
 mod variables;
+mod versions;
 mod volume_moves;
 mod volumes;
 mod wrong_app;

@@ -24,7 +24,6 @@ fn app(name: &str, cpu_cores: f64) -> Value {
 async fn top_prints_one_table_without_a_terminal() {
     let controller = Controller::start().await;
     let user = TestUser::with(&controller);
-    check_error(&user.flynn("top --all-apps").await, "does not support metrics");
     let space = json!({"total": 2 << 20, "free": 1 << 20});
     let host =
         json!({"id": "h", "cpus": 2, "cpu_cores": 1.5, "jobs": 4, "memory": space, "disk": space});

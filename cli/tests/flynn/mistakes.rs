@@ -14,16 +14,14 @@ async fn invalid_input_gets_an_error_and_a_hint() {
     let demo = Demo::start().await;
     let user = &demo.user;
     demo.sql("DELETE FROM providers WHERE name <> 'postgres'").await;
-    // Older controllers send no kind.
-    demo.proxy.answer_headers("GET /apps/old/jobs", 404, &[("flynn-not-found", "no app")], "");
     for (words, want) in [
         (
             "scael",
-            "scael is not a flynn command. See 'flynn help'\nhint: did you mean 'flynn scale'?",
+            "error: scael is not a flynn command. See 'flynn help'\nhint: did you mean 'flynn scale'?",
         ),
         (
             "config",
-            "config is not a flynn command. See 'flynn help'\nhint: did you mean 'flynn env'?",
+            "error: config is not a flynn command. See 'flynn help'\nhint: did you mean 'flynn env'?",
         ),
         ("-a nosuch ps", "error: app \"nosuch\" not found"),
         ("-a nosuch env", "error: app \"nosuch\" not found"),
@@ -37,7 +35,6 @@ async fn invalid_input_gets_an_error_and_a_hint() {
             "-a demo resource remove redis",
             "error: unknown provider \"redis\" (available: postgres)",
         ),
-        ("-a old ps", "not_found: no app"),
         ("-a demo route remove http/z", "error: route \"http/z\" not found"),
         ("-a demo release delete -y z", "error: release \"z\" not found"),
         ("redis move", "error: unknown subcommand \"move\""),
@@ -57,7 +54,7 @@ async fn invalid_input_gets_an_error_and_a_hint() {
         ),
         (
             "-a demo deployment timeout x",
-            "error parsing timeout \"x\": expected an integer\nhint: for example `flynn deployment timeout 120`",
+            "error: invalid timeout \"x\": expected an integer\nhint: for example `flynn deployment timeout 120`",
         ),
     ] {
         let stderr = stderr_of_failure(user, words).await;

@@ -4,7 +4,6 @@ use controller_api::{OperationKind, OperationRequest};
 use fixture::{Call, TestCluster, eventually};
 use kit_http::ApiError;
 
-use crate::controller::Controller;
 use crate::invocation::TestUser;
 
 async fn resource_of(cluster: &TestCluster, app: &str) -> String {
@@ -160,23 +159,6 @@ async fn a_cancellation_succeeds_only_if_it_has_ended_the_operation() {
     TestUser::check(&missing, 1, &["2| error: operation \"0e000000-…\" not found"]);
     let missing = user.flynn("-a shp operation").await;
     assert!(missing.status == 1 && missing.err.contains("app \"shp\" not found"), "{missing:?}");
-}
-
-#[tokio::test]
-async fn an_older_controller_gets_a_clear_error() {
-    let controller = Controller::start().await;
-    let user = TestUser::with(&controller);
-    let id = "0e000000-0000-4000-8000-000000000000";
-    for words in
-        ["operation".to_owned(), format!("operation {id}"), format!("operation cancel {id}")]
-    {
-        let lines = [
-            "2| error: this cluster's version does not support `flynn operation`",
-            "2| hint: update the cluster with `flynn-host update`",
-            "2| hint: until then, use `flynn resource operations`, …",
-        ];
-        TestUser::check(&user.flynn(&words).await, 1, &lines);
-    }
 }
 
 #[tokio::test]

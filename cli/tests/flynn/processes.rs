@@ -5,24 +5,13 @@ use serde_json::json;
 use crate::demo::{Demo, release, text, uuid};
 
 #[tokio::test]
-async fn restart_names_its_jobs_and_verifies_that_they_stopped() {
+async fn restart_names_and_replaces_its_jobs() {
     let demo = Demo::running().await;
     let before = demo.json("-a demo ps --json").await;
     demo.check("-a demo restart web", 0, &["2| Restarting web.1...", "2| Restarted 1 job."]).await;
     let after = demo.json("-a demo ps --json").await;
     assert!(after[0]["uuid"] != before[0]["uuid"] && after[1].is_null(), "{after}");
     demo.fails("-a demo restart ''", "error: ").await;
-
-    // Older versions lack the endpoint, or finish the restart although the scheduler has ignored it.
-    let restart = json!({"jobs": [after[0]["uuid"]], "warnings": ["web is unavailable"]});
-    let ignored = json!({"id": uuid(1), "finished_at": "2026-01-01T00:00:00Z", "restart": restart});
-    let call = "POST /apps/demo/restart";
-    demo.proxy.answer(call, &ignored.to_string()).lack_once(call);
-    let output = demo.flynn("-a demo restart").await;
-    for part in ["warning: web is unavailable\n", "error: web.1 was not restarted"] {
-        assert!(output.status == 1 && output.err.contains(part), "{output:?}");
-    }
-    demo.fails("-a demo restart", "version does not support this command").await;
 }
 
 #[tokio::test]
@@ -66,7 +55,7 @@ async fn scale_takes_relative_counts_and_prints_json() {
         demo.get(&format!("/apps/demo/formations/{id}")).await.ok()["processes"]["web"].take()
     };
     fixture::eventually("an old job is stopped", async || count(&demo.first).await == 1).await;
-    demo.succeeds("-a demo scale -n web+1").await;
+    demo.succeeds("-a demo scale -d web+1").await;
     demo.scheduler.set_behaviour(&new, fixture::JobBehaviour::Work);
     demo.settle("demo").await;
     assert_eq!(count(&new).await, 3);

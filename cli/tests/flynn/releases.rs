@@ -30,9 +30,6 @@ async fn release_numbers_are_listed_and_accepted() {
     {
         demo.check(&format!("-a demo {words}"), 1, &missing).await;
     }
-    demo.proxy.answer("GET /apps/demo/release", &json!({"id": demo.first}).to_string());
-    demo.proxy.lack_once("GET /apps/demo/releases/v1");
-    demo.fails("-a demo release show v1", "does not number releases until it is updated").await;
 }
 
 #[tokio::test]
@@ -139,7 +136,7 @@ async fn promote_reports_each_step_and_a_lost_connection() {
         r#"{"event":"deployment","data":{"finished_at":"2026-11-21T04:27:14Z"}}"#,
     ];
     let call = "POST /apps/demo/promote";
-    demo.proxy.events(call, &events).events(call, &events[..2]).lack_once(call);
+    demo.proxy.events(call, &events).events(call, &events[..2]);
     let lines = [
         "2| Created release v3 of demo: Promote staging v7: 3f2a1c9",
         "2| Running release command...",
@@ -149,7 +146,6 @@ async fn promote_reports_each_step_and_a_lost_connection() {
     demo.check("promote staging demo -r v7", 0, &lines).await;
     assert_eq!(demo.proxy.last_body(call), json!({"from": "staging", "release": "v7"}));
     demo.fails("promote staging demo", "was lost").await;
-    demo.fails("promote staging demo", "does not support").await;
 }
 
 #[tokio::test]
@@ -170,9 +166,6 @@ async fn log_shows_sources_and_warns_about_unknown_filters() {
     demo.check("-a demo log --source flynn", 0, &shown).await;
     let body = format!("{}\n{}\n", lines[0], lines[1]);
     assert_eq!(demo.flynn("-a demo log --source flynn --json").await.out, body);
-    // An older controller ignores the source, and older abbreviations still work.
-    demo.proxy.answer("GET /apps/demo/log?source=app&stream_types=stdout%2Cstderr", &body);
-    demo.check("-a demo log --source app --s", 0, &[]).await;
 
     demo.check("-a demo log -t worker", 0, &[]).await;
     let typo = r#"2| warning: demo has no process type "wbe"; it has web, worker"#;

@@ -30,7 +30,7 @@ async fn pg_restore_uploads_files_and_directories_and_reports_the_result() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("toc.dat");
     std::fs::write(&file, "rows").unwrap();
-    let restore = format!("-a shop pg restore -j 4 -f {}", file.display());
+    let restore = format!("-a shop pg restore -f {}", file.display());
     let target = "2| Restoring into the PostgreSQL database of shop (DATABASE_URL)...";
     postgres.warn("an index is missing");
     for (option, data) in [("", "rows"), ("", "rowsrows"), (" --clean", "rows")] {

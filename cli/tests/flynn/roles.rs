@@ -75,7 +75,11 @@ async fn an_export_uses_only_endpoints_below_the_app() {
         .answer("GET /apps/demo/routes", &json!([private, secure]).to_string())
         .answer(&format!("GET /artifacts/{D}"), &json!({"id": D}).to_string())
         .answer(&format!("GET /artifacts/{F}"), &artifact.to_string())
-        .answer("GET /apps/demo/run-image", "{}")
+        .answer("GET /apps/demo/maintenance", r#"{"enabled":false,"since":null,"page":null}"#)
+        .answer("GET /apps/demo/schedules", "[]")
+        .answer("GET /apps/demo/scaling", r#"{"processes":[],"decisions":[]}"#)
+        .answer("GET /apps/demo/drains", "[]")
+        .answer("GET /apps/demo/resources", "[]")
         .answer("GET /apps/demo/consents", "[]")
         .answer(&download, "the")
         .answer(&download, "the slug");

@@ -88,8 +88,6 @@ async fn add_needs_no_type_and_warns_of_unknown_services() {
         demo.fails(&format!("-a demo route add {words}"), "").await;
     }
     demo.fails("-a demo route add a.test b.test", "error: unexpected argument \"b.test\"\n").await;
-    demo.proxy.lack_once("GET /apps/demo/maintenance");
-    demo.fails("-a demo route add a.test --redirect-to b.test", "update the cluster").await;
     demo.assert_unchanged();
     for words in ["a.test", "--sticky a.test", "a.test -s demo-web", "http a.test"] {
         let output = demo.flynn(&format!("-a demo route add {words}")).await;
@@ -176,9 +174,6 @@ async fn every_change_waits_for_the_routers() {
         let error = format!("the route is {change}, but not all routers have applied it");
         demo.fails(&format!("-a demo route {words}"), &error).await;
     }
-    // An older controller cannot ask the routers.
-    demo.proxy.lack_once("GET /apps/demo/routers");
-    demo.succeeds("-a demo route add a.test").await;
 }
 
 #[tokio::test]
@@ -195,10 +190,6 @@ async fn a_rate_limit_is_set_listed_and_removed() {
         assert!(listed.out.ends_with(&format!("  {want}\n")), "{words}: {listed:?}");
     }
     demo.fails("-a demo route update a.test --rate-limit 100", "for example 100/m").await;
-    // An older controller ignores the limit.
-    demo.proxy.answer("POST /apps/demo/routes", &newest(&demo).await.to_string());
-    demo.fails("-a demo route add b.test --rate-limit 100/m", "does not support --rate-limit")
-        .await;
 }
 
 #[tokio::test]
@@ -224,21 +215,12 @@ async fn compression_is_switched_and_survives_an_export() {
     let settings = ["new.test", "on.test", "off.test"].map(|domain| &find(domain)["compress"]);
     assert_eq!(json!(settings), json!([true, true, null]));
     assert_eq!(find("copy.example.test")["compress"], Value::Null);
-    // An older controller ignores the option.
-    demo.proxy.answer("POST /apps/demo/routes", &find("off.test").to_string());
-    demo.fails("-a demo route add b.test --compress", "does not support --compress").await;
 }
 
 #[tokio::test]
 async fn maintenance_mode_is_shown_and_switched() {
     let demo = start().await;
     demo.add_route("demo", "a.test", json!({})).await;
-    demo.proxy.lack_once("GET /apps/demo/maintenance");
-    let old = [
-        "2| error: this cluster's version does not support maintenance mode",
-        "2| hint: update the cluster with `flynn-host update`",
-    ];
-    demo.check("-a demo maintenance", 1, &old).await;
     let from_stdin = "-a demo maintenance on --page -";
     for page in [String::new(), "x".repeat(64 * 1024 + 1)] {
         assert_eq!(demo.user.flynn_answering(from_stdin, &page).await.status, 1);

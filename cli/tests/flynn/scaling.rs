@@ -50,8 +50,7 @@ async fn scaling_options_change_only_what_they_name() {
     }
     assert_eq!(policy(&demo, "demo").await, expected);
 
-    // `--no` must remain an abbreviation of `--no-wait`.
-    let output = demo.succeeds("-a demo scale --no web=2").await;
+    let output = demo.succeeds("-a demo scale -d web=2").await;
     assert!(output.err.contains("autoscaling will change this count"), "{output:?}");
     demo.succeeds("-a demo scale web --sleep-after off --disable-autoscale").await;
     assert_eq!(demo.json("-a demo scale --status --json").await["processes"], json!([]));
@@ -64,10 +63,6 @@ async fn scaling_policies_are_exported_and_imported() {
     demo.succeeds("-a demo export --no-volumes -f e.tar").await;
     demo.succeeds("import -f e.tar -n copy").await;
     assert_eq!(policy(&demo, "copy").await, json!({"autoscale": {"min": 2, "max": 3, "cpu": 80}}));
-
-    demo.proxy.answer_status("GET /apps/demo/scaling", 404, "");
-    demo.fails("-a demo scale web --sleep-after 15m", "update the cluster").await;
-    demo.succeeds("-a demo ps").await;
 }
 
 #[tokio::test]

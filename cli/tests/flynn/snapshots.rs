@@ -86,7 +86,6 @@ async fn the_ids_on_a_terminal_are_accepted_as_arguments() {
 async fn a_terminal_gets_states_and_names() {
     let mut user = shop().await;
     user.environment.prints_to_terminal = true;
-    user.environment.reports_to_terminal = true;
     let colored = transcript(&user, &listings()).await;
     assert!(colored.contains("\x1b[33mdegraded\x1b[0m"), "{colored}");
     user.environment.variables.insert("NO_COLOR".to_owned(), "1".to_owned());

@@ -181,14 +181,3 @@ async fn a_ci_job_logs_in_with_its_own_token() {
     demo.succeeds("-a demo trust remove main").await;
     assert_eq!(job.flynn("whoami").await.status, 1);
 }
-
-#[tokio::test]
-async fn an_older_cluster_is_named_as_the_cause() {
-    let demo = Demo::start().await;
-    for call in ["GET /login/methods", "GET /sso", "GET /apps/demo/trust-rules"] {
-        demo.proxy.answer_status(call, 404, "");
-    }
-    for words in ["sso", "-a demo trust", "login -f --browser"] {
-        demo.fails(words, "this cluster's version does not support").await;
-    }
-}

@@ -1,30 +1,26 @@
-//! Tests what only a terminal gets: one form of errors, and short names that commands accept.
+//! Tests what only a terminal gets: short names that commands accept. Errors have one form everywhere.
 
 use serde_json::json;
 
 use crate::demo::{Demo, uuid};
 
 #[tokio::test]
-async fn errors_have_one_form_only_if_stderr_is_a_terminal() {
-    let mut demo = Demo::start().await;
-    for (words, piped, shown) in [
-        ("-a demo scale --all web=3", "ERROR: Can't use", "error: Can't use"),
-        ("create demo", "object_exists: application", "error: application"),
-        ("-a demo deployment timeout x", "error parsing timeout", "error: parsing timeout"),
-        ("-a demo kill nope-1", "ERROR: could not kill", "error: could not kill"),
-        ("-a demo env get X", "var \"X\" not found", "error: var \"X\" not found"),
-        ("-a demo env set 2X=1", "error: invalid variable", "error: invalid variable"),
-        ("ps", "no app found", "error: no app found"),
-        ("error", "error is not a flynn command", "error: error is not a flynn command"),
+async fn errors_have_one_form() {
+    let demo = Demo::start().await;
+    for (words, start) in [
+        ("-a demo scale --all web=3", "error: --all cannot"),
+        ("create demo", "error: application"),
+        ("-a demo deployment timeout x", "error: invalid timeout"),
+        ("-a demo kill nope-1", "error: could not kill"),
+        ("-a demo env get X", "error: var \"X\" not found"),
+        ("-a demo env set 2X=1", "error: invalid variable"),
+        ("ps", "error: no app found"),
+        ("error", "error: error is not a flynn command"),
     ] {
-        for (is_terminal, start) in [(false, piped), (true, shown)] {
-            demo.user.environment.prints_to_terminal = !is_terminal;
-            demo.user.environment.reports_to_terminal = is_terminal;
-            let output = demo.flynn(words).await;
-            assert!(output.status == 1 && output.err.starts_with(start), "{words}: {output:?}");
-            let has_form = |line: &str| line.starts_with("error: ") || line.starts_with("hint: ");
-            assert!(!is_terminal || output.err.lines().all(has_form), "{words}: {output:?}");
-        }
+        let output = demo.flynn(words).await;
+        assert!(output.status == 1 && output.err.starts_with(start), "{words}: {output:?}");
+        let has_form = |line: &str| line.starts_with("error: ") || line.starts_with("hint: ");
+        assert!(output.err.lines().all(has_form), "{words}: {output:?}");
     }
 }
 

@@ -4,7 +4,6 @@ use fixture::TestCluster;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::controller::Controller;
 use crate::invocation::TestUser;
 
 /// Creates a database for `shop` and sets its variables. Returns the resource.
@@ -89,16 +88,8 @@ async fn rollbacks_and_overwrites_report_the_variables_of_databases() {
 }
 
 #[tokio::test]
-async fn an_older_controller_is_told_apart_from_a_missing_app() {
+async fn a_missing_app_is_named() {
     let cluster = TestCluster::start().await;
-    cluster.app("shop").await;
-    let controller = Controller::in_front_of(&cluster).await;
-    controller.lack_once("PATCH /apps/shop/env");
-    let lines = [
-        "2| error: this cluster's version does not support this command",
-        "2| hint: update the cluster with `flynn-host update`",
-    ];
-    TestUser::check(&TestUser::with(&controller).flynn("-a shop env set A=1").await, 1, &lines);
     let output = TestUser::of(&cluster).flynn("-a nope env set A=1").await;
     assert!(output.status == 1 && output.err.contains(r#"app "nope" not found"#), "{output:?}");
 }

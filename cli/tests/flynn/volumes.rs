@@ -125,8 +125,6 @@ async fn the_volume_of_a_deleted_app_is_listed_and_restored() {
     let id = demo.record_volume("shop", 1, "/data").await;
     demo.succeeds("-a shop delete -y").await;
     let restore = "-a demo volume restore --from shop web:/data";
-    demo.proxy.lack_once("GET /apps/demo/volumes/orphaned");
-    demo.fails(restore, "does not support keeping the volumes").await;
     let listed = demo.succeeds("-a demo volume removed --deleted-apps").await;
     assert!(listed.rows()[1].starts_with(&format!("shop {id} web /data 5GB")), "{listed:?}");
     let lines =

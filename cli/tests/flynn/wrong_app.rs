@@ -29,7 +29,7 @@ async fn the_app_option_may_follow_the_command() {
         ("env get FOO --app=demo", "env get FOO"),
         ("-a demo env -a demo get FOO", "env get FOO"),
         ("-a staging -a demo env", "env"),
-        ("ps -a -q --app demo", "ps --a -q"),
+        ("ps -a -q --app demo", "ps --all -q"),
         ("scale --app demo", "scale"),
     ] {
         assert_eq!(

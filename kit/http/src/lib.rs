@@ -19,7 +19,7 @@ mod upgrade;
 
 pub use client::{
     Client, ClientBuilder, ClientError, EventStream, KeySource, PROXY_VARIABLES, Proxy, Request,
-    Resolve, Resolved, Response,
+    Resolve, Resolved, Response, ServerCheck,
 };
 pub use component::encode_component;
 pub use error::{ApiError, ErrorCode, NOT_FOUND_HEADER, NOT_FOUND_KIND_HEADER};

@@ -93,6 +93,8 @@ impl Cluster {
             return self.run_job(&mut stream);
         } else if head[0].starts_with("get /ca-cert ") {
             (200, "content-type: text/plain", self.ca.as_str())
+        } else if head[0].starts_with("get /ping ") {
+            (200, concat!("flynn-version: ", env!("CARGO_PKG_VERSION")), "")
         } else if header(GIT_AUTHORIZATION).is_some() {
             let kind = "content-type: application/x-git-upload-pack-advertisement";
             (200, kind, "001e# service=git-upload-pack\n00000000")

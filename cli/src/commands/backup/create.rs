@@ -2,8 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use controller_api::{
-    AnyOperation, BackupFrequency, BackupOverview, BackupPolicy, BackupResult, ClientError,
-    RestoreKind,
+    AnyOperation, BackupFrequency, BackupOverview, BackupPolicy, BackupResult, RestoreKind,
 };
 use kit_terminal::Table;
 
@@ -86,16 +85,16 @@ async fn start(
     for _ in 0..MAX_WAITS {
         match controller.start_backup(kind, name).await {
             Err(error) if error.is_conflict() => {}
-            started => return started.map_err(failed),
+            started => return Ok(started?),
         }
-        if let Some(id) = controller.backup_overview(kind, name).await.map_err(failed)?.active {
+        if let Some(id) = controller.backup_overview(kind, name).await?.active {
             context.stderr(format!("Waiting for an earlier backup, operation {id}..."))?;
-            let active = controller.any_operation(&id).await.map_err(failed)?;
+            let active = controller.any_operation(&id).await?;
             crate::operation::follow(controller, active, None, context).await?;
             context.stderr("Starting the requested backup...")?;
         }
     }
-    controller.start_backup(kind, name).await.map_err(failed)
+    Ok(controller.start_backup(kind, name).await?)
 }
 
 pub(super) async fn schedule(
@@ -105,12 +104,12 @@ pub(super) async fn schedule(
     json: bool,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let current = controller.backup_overview(kind, &name).await.map_err(failed)?;
+    let current = controller.backup_overview(kind, &name).await?;
     if current.kind != kind {
         context.stderr(format!("{name} is backed up with its project {}.", current.name))?;
     }
     if let Some(policy) = args.apply(current.policy.unwrap_or_default()) {
-        let changed = controller.set_backup_policy(kind, &name, &policy).await.map_err(failed)?;
+        let changed = controller.set_backup_policy(kind, &name, &policy).await?;
         return show(&changed, json, context);
     }
     show(&current, json, context)?;
@@ -152,8 +151,4 @@ fn describe(result: &BackupResult) -> String {
         Some(error) => format!("{summary}: {}", error.replace('\n', "; ")),
         None => format!("{summary} ({}, added {})", size(result.size), size(result.added)),
     }
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::requiring("backups of single apps", error)
 }

@@ -23,7 +23,7 @@ pub struct Args {
     /// URL of the image registry; defaults to `https://images.<domain>`
     #[arg(long)]
     image_url: Option<String>,
-    /// Docker push URL of older versions; only stored in the config file
+    /// No effect: only stored in the config file
     #[arg(long)]
     docker_push_url: Option<String>,
     /// Base64-encoded SHA-256 of the cluster's TLS certificate, if the dashboard has no public one

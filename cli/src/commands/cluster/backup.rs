@@ -27,7 +27,7 @@ use self::encryption::Encryption;
 use self::place::Place;
 use self::reserve::IsFull;
 use crate::attached::{Output, fall_back_to_fsync};
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::{Context, write_all};
 use crate::error::{Error, Result};
 use crate::progress::Progress;
@@ -126,7 +126,6 @@ pub async fn create(
             (backup, location, Some((place, name)))
         }
     };
-    // Older controllers expect no outcome.
     if backup.awaits_outcome {
         let (id, missing) = (backup.id.clone(), backup.failed_databases.clone());
         let outcome = BackupOutcome { id, location, missing, ..BackupOutcome::default() };
@@ -150,17 +149,11 @@ pub async fn create(
     for warning in &backup.warnings {
         print(&format!("warning: {warning}"))?;
     }
-    // Older controllers lack this endpoint, and do not include volumes in their backups.
-    if (args.no_volumes || optional(controller.persistent_volumes("controller").await)?.is_none())
+    if args.no_volumes
+        && !args.quiet
         && let Some(names) = volume_names(controller).await?
     {
-        let excluded = format!("Not in the backup: the files in {names}");
-        if !args.no_volumes {
-            // The user expects these files, so --quiet does not hide this.
-            print(&format!("warning: this cluster's version cannot back up volumes. {excluded}"))?;
-        } else if !args.quiet {
-            print(&excluded)?;
-        }
+        print(&format!("Not in the backup: the files in {names}"))?;
     }
     if !backup.failed_databases.is_empty() {
         return Err(Error::msg(format!(

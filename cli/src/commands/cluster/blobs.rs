@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use controller_api::{BlobStorage, BlobStorageUpdate, ClientError, duration};
+use controller_api::{BlobStorage, BlobStorageUpdate, duration};
 use kit_storage::{BUCKET_SCHEME, BUCKET_VARIABLES};
 use kit_terminal::Table;
 use kit_units::format_size;
@@ -39,7 +39,7 @@ pub(super) enum Action {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let Some(Action::Move { to, keep_days, detach }) = args.action else {
-        let status = controller.blob_storage().await.map_err(failed)?;
+        let status = controller.blob_storage().await?;
         if args.json { context.json(&status) } else { context.print(&text(&status)) }?;
         return check(&status);
     };
@@ -47,7 +47,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let names = BUCKET_VARIABLES.into_iter().filter(|_| to.starts_with(BUCKET_SCHEME));
     let variables = names.filter_map(variable).collect();
     let update = BlobStorageUpdate { location: to, variables, keep_days };
-    let status = controller.set_blob_storage(&update).await.map_err(failed)?;
+    let status = controller.set_blob_storage(&update).await?;
     context.stderr(format!("New files are stored in {}.", status.location))?;
     if detach {
         return context.stderr("Run `flynn cluster blobs` to see the progress.");
@@ -72,7 +72,7 @@ async fn wait(
             next_report = Instant::now() + PROGRESS_INTERVAL;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
-        status = controller.blob_storage().await.map_err(failed)?;
+        status = controller.blob_storage().await?;
         if status.location != location {
             let text = format!("the location was changed to {} meanwhile", status.location);
             return Err(Error::msg(text));
@@ -106,8 +106,4 @@ fn text(status: &BlobStorage) -> String {
 fn remaining(status: &BlobStorage) -> String {
     let size = format_size(status.remaining_bytes);
     format!("Files left to move: {} ({size})", status.remaining_files)
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::requiring("buckets for blobs", error)
 }

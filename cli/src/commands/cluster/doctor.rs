@@ -46,9 +46,6 @@ pub(super) async fn diagnose(args: Json, context: &mut Context<'_>) -> Result<()
 
 fn failed(error: ClientError) -> Error {
     let hint = "run `flynn-host doctor` or `flynn-host list` on a host";
-    if error.is_not_found() {
-        return Error::msg("this cluster's controller is too old for this command").hint(hint);
-    }
     let error = Error::from(error);
     if error.is_connect() { error.hint(hint) } else { error }
 }

@@ -3,7 +3,6 @@
 use crate::arguments::options::Listing;
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::drain_failed;
 
 pub(super) type Args = Listing<Action>;
 
@@ -29,18 +28,18 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     match args.action {
         None => {
-            let networks = controller.egress_networks().await.map_err(drain_failed)?;
+            let networks = controller.egress_networks().await?;
             if args.json {
                 return context.json(&networks);
             }
             networks.iter().try_for_each(|allowed| context.stdout(&allowed.network))
         }
         Some(Action::Allow { network }) => {
-            let allowed = controller.allow_egress_network(&network).await.map_err(drain_failed)?;
+            let allowed = controller.allow_egress_network(&network).await?;
             context.stderr(format!("Allowed {}.", allowed.network))
         }
         Some(Action::Remove { network }) => {
-            controller.remove_egress_network(&network).await.map_err(drain_failed)?;
+            controller.remove_egress_network(&network).await?;
             context.stderr(format!("Removed {network} from the allowed networks."))
         }
     }

@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use controller_api::{EncryptionState, EncryptionStatus};
-use kit_http::ClientError;
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::error::requests::needs_update;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -18,7 +16,7 @@ pub(super) type Args = Listing<Action>;
 pub(super) enum Action {
     /// Encrypt the secrets in the controller's database
     Enable(Wait),
-    /// Decrypt them, as a rollback of the controller to an earlier version requires
+    /// Decrypt them
     Disable(Wait),
     /// Encrypt them again, with a new master key and a new data key
     Rotate(Wait),
@@ -39,23 +37,19 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Disable(wait)) => (controller.disable_encryption().await, !wait.detach),
         Some(Action::Rotate(wait)) => (controller.rotate_encryption_keys().await, !wait.detach),
     };
-    let mut status = status.map_err(explain)?;
+    let mut status = status?;
     if waits && is_converting(&status) {
         context.stderr("Converting the stored secrets. This continues if you press Ctrl-C.")?;
     }
     while waits && is_converting(&status) {
         tokio::time::sleep(POLL_INTERVAL).await;
-        status = controller.encryption().await.map_err(explain)?;
+        status = controller.encryption().await?;
     }
     if args.json { context.json(&status) } else { show(&status, context) }
 }
 
 fn is_converting(status: &EncryptionStatus) -> bool {
     matches!(status.state, EncryptionState::Encrypting | EncryptionState::Decrypting)
-}
-
-fn explain(error: ClientError) -> Error {
-    if error.is_not_found() { needs_update("cluster encryption") } else { error.into() }
 }
 
 fn show(status: &EncryptionStatus, context: &mut Context<'_>) -> Result<()> {

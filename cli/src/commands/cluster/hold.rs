@@ -1,9 +1,8 @@
 //! `flynn cluster hold`: shows or releases the hold of a restored copy.
 
 use crate::arguments::options::Listing;
-use crate::connection::optional;
 use crate::context::Context;
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 pub(super) type Args = Listing<Action>;
 
@@ -18,15 +17,10 @@ pub(super) enum Action {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     if let Some(Action::Release) = args.action {
-        // The original has the same domain and keys, and may run a version without holds.
-        optional(controller.release_hold().await)?.ok_or_else(|| {
-            Error::msg("this cluster is not held").hint(
-                "if its domain still resolves to the original, run `flynn-host cli cluster hold release` on a host of the copy",
-            )
-        })?;
+        controller.release_hold().await?;
         return context.stderr("Released the hold. The apps are starting.");
     }
-    let hold = optional(controller.hold().await)?.unwrap_or_default();
+    let hold = controller.hold().await?;
     if args.json {
         return context.json(&hold);
     }

@@ -5,9 +5,7 @@ use controller_api::{ClusterKey, ClusterKeyRotation, ClusterKeyStatus, IssuedClu
 use kit_terminal::Table;
 use sha2::{Digest as _, Sha256};
 
-use crate::account::explain;
 use crate::arguments::options::Listing;
-use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::Result;
 use crate::rc::Cluster;
@@ -36,19 +34,10 @@ pub(super) enum Action {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let cluster = context.target()?.cluster;
     let controller = context.connect(&cluster)?;
-    explain(dispatch(args, &cluster, &controller, context).await, &controller, "cluster key").await
-}
-
-async fn dispatch(
-    args: Args,
-    cluster: &Cluster,
-    controller: &Controller,
-    context: &mut Context<'_>,
-) -> Result<()> {
     let status = controller.cluster_key().await?;
     match args.action {
         None if args.json => context.json(&status),
-        None => show(&status, cluster, context),
+        None => show(&status, &cluster, context),
         Some(Action::Rotate { grace }) => {
             let rotation = ClusterKeyRotation { grace_seconds: grace };
             let issued = controller.rotate_cluster_key(&rotation).await?;
@@ -63,7 +52,7 @@ async fn dispatch(
         }
         Some(Action::Disable) => {
             controller.disable_cluster_key().await?;
-            let uses_key = status.keys.iter().any(|key| has_key(cluster, key));
+            let uses_key = status.keys.iter().any(|key| has_key(&cluster, key));
             let next = if uses_key { " Run `flynn login` to continue." } else { "" };
             context.stderr(format!("The cluster key is disabled.{next}"))
         }

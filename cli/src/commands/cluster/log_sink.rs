@@ -5,7 +5,6 @@ use serde_json::{Value, json};
 
 use crate::arguments::options::Listing;
 use crate::context::Context;
-use crate::error::requests::drain_failed;
 use crate::error::{Error, Result};
 
 const FORMATS: [&str; 3] = ["rfc6587", "newline", "prefixed_newline"];
@@ -47,18 +46,18 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     match args.action {
         None => {
-            let sinks = controller.sinks().await.map_err(drain_failed)?;
+            let sinks = controller.sinks().await?;
             context.list(args.json, sinks, ["ID", "KIND", "CONFIG"], |sink| {
                 [sink.id, sink.kind, sink.config.unwrap_or_default().to_string()]
             })
         }
         Some(Action::Add(add)) => {
             let sink = Sink { config: Some(config(&add)?), kind: add.kind, ..Sink::default() };
-            let sink = controller.create_sink(&sink).await.map_err(drain_failed)?;
+            let sink = controller.create_sink(&sink).await?;
             context.stderr(format!("Created sink {}.", sink.id))
         }
         Some(Action::Remove { id }) => {
-            let sink = controller.delete_sink(&id).await.map_err(drain_failed)?;
+            let sink = controller.delete_sink(&id).await?;
             context.stderr(format!("Deleted sink {}.", sink.id))
         }
     }
@@ -67,10 +66,10 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 fn config(add: &Add) -> Result<Value> {
     let scheme = add.url.split_once("://").map_or("", |(scheme, _)| scheme);
     if !matches!(scheme, "syslog" | "syslog+tls") {
-        return Err(Error::verbatim(format!("Invalid syslog protocol: {scheme}")));
+        return Err(Error::msg(format!("invalid syslog protocol: {scheme}")));
     }
     if !FORMATS.contains(&add.format.as_str()) {
-        return Err(Error::verbatim(format!("Invalid syslog format: {}", add.format)));
+        return Err(Error::msg(format!("invalid syslog format: {}", add.format)));
     }
     let mut config = json!({"url": add.url, "format": add.format});
     if let Some(prefix) = &add.prefix {

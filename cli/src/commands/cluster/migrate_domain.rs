@@ -6,7 +6,7 @@ use controller_api::{
     ClientError, ClusterCertificate, DomainMigration, DomainName, DomainStatus, PrivateKeyPem,
 };
 
-use crate::connection::{Controller, connect, is_missing};
+use crate::connection::{Controller, connect};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::git::setup::configure_git;
@@ -42,10 +42,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     // The controller explains what is wrong with an invalid domain.
     let domain = DomainName::parse(&args.domain).map_or(args.domain.clone(), String::from);
     let tls_cert = read_certificate(&args, context)?;
-    let status = controller.domain().await.map_err(|error| match is_missing(&error) {
-        true => Error::unsupported("migrating its domain"),
-        false => error.into(),
-    })?;
+    let status = controller.domain().await?;
     let is_running = status.migrating_to.as_ref() == Some(&domain) && status.error.is_none();
     let is_done = status.migrating_to.is_none() && status.domain == domain;
     if is_done && tls_cert.is_some() {
@@ -83,7 +80,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
 fn refused(error: ClientError) -> Error {
     match error.api().and_then(|error| error.message.strip_prefix("tls_cert ")) {
         Some(rest) => Error::msg(format!("--tls-cert {rest}")),
-        None => Error::from(error).plain(),
+        None => Error::from(error),
     }
 }
 

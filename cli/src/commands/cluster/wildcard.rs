@@ -5,7 +5,6 @@ use std::time::Duration;
 use controller_api::{
     DNS_CLOUDFLARE, DNS_RFC2136, DnsProviderSettings, WildcardCertificate, WildcardStatus,
 };
-use kit_http::ClientError;
 use kit_terminal::Table;
 
 use crate::arguments::options::Listing;
@@ -48,13 +47,13 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(Action::Rfc2136 { server, key_file }) => (DNS_RFC2136, server, key_file),
         Some(Action::Cloudflare { token_file }) => (DNS_CLOUDFLARE, String::new(), token_file),
         Some(Action::Off) => {
-            controller.remove_dns_provider().await.map_err(failed)?;
+            controller.remove_dns_provider().await?;
             return context.stderr(
                 "Removed the DNS provider. Routes keep the wildcard certificate until it is replaced.",
             );
         }
         None => {
-            let status = controller.wildcard().await.map_err(failed)?;
+            let status = controller.wildcard().await?;
             if args.json {
                 return context.json(&status);
             }
@@ -63,7 +62,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     };
     let credentials = context.read_text(&file)?;
     let settings = DnsProviderSettings { provider: provider.to_owned(), server, credentials };
-    let status = controller.set_dns_provider(&settings).await.map_err(failed)?;
+    let status = controller.set_dns_provider(&settings).await?;
     context.stderr("The credentials work and are saved. Waiting for the certificate…")?;
     let status = wait(&controller, status).await?;
     context.table(&describe(&status))?;
@@ -80,7 +79,7 @@ async fn wait(controller: &Controller, mut status: WildcardStatus) -> Result<Wil
     let is_pending = |it: &WildcardCertificate| it.expires_at.is_none() && it.problem.is_none();
     while status.certificates.iter().any(is_pending) && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(INTERVAL).await;
-        status = controller.wildcard().await.map_err(failed)?;
+        status = controller.wildcard().await?;
     }
     Ok(status)
 }
@@ -109,8 +108,4 @@ fn describe(status: &WildcardStatus) -> Table {
         table.row(["Preview certificates:", used.as_str()]);
     }
     table
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::requiring("wildcard certificates", error)
 }

@@ -5,19 +5,12 @@
 
 mod table;
 
-use std::collections::BTreeSet;
-
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 
 pub use self::table::{DOCKER_COMPOSE, Support};
 use crate::context::Context;
 use crate::error::{Error, Result};
-
-/// The options of 0.5.0, whose abbreviations no newer option makes ambiguous.
-const EARLIER: &str = "allow-detach build deleted detach domain dry-run entrypoint env env-file file follow force-recreate \
-    format git index interactive json managed no-deps no-tty no-volumes number output overwrite profile project pull quiet \
-    remove-orphans rm services team timestamps tty user volumes wait yes";
 
 /// An option as the table writes it: `-t/--timeout=` has a value, and `SERVICE` is a list of arguments.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +55,7 @@ pub(super) fn extend(mut root: Command) -> Command {
     for (names, support, rows) in DOCKER_COMPOSE {
         let add_flags = |command: Command| {
             let undeclared = Flag::all(rows).filter(|flag| flag.support != Support::Works);
-            keep_abbreviations(command.args(undeclared.map(Flag::hidden)))
+            command.args(undeclared.map(Flag::hidden))
         };
         for name in names.split(' ') {
             let hidden = Command::new(name).hide(true);
@@ -81,29 +74,7 @@ pub(super) fn extend(mut root: Command) -> Command {
             };
         }
     }
-    root.mut_subcommands(|it| if it.get_name() == "plan" { keep_abbreviations(it) } else { it })
-}
-
-/// Gives each earlier option the abbreviations that only it had, as aliases.
-fn keep_abbreviations(command: Command) -> Command {
-    let earlier_name =
-        |arg: &Arg| EARLIER.split(' ').find(|it| !arg.is_hide_set() && arg.get_long() == Some(it));
-    // `--project` is global, so subcommands get it later.
-    let mut earlier = BTreeSet::from(["project"]);
-    earlier.extend(command.get_arguments().filter_map(earlier_name));
-    let newer = command.get_arguments().filter(|it| earlier_name(it).is_none());
-    let newer = Vec::from_iter(newer.filter_map(Arg::get_long).map(str::to_owned));
-    command.mut_args(|arg| {
-        let Some(long) = earlier_name(&arg) else { return arg };
-        let is_lost = |start: &&str| {
-            earlier.iter().filter(|it| it.starts_with(start)).count() == 1
-                && newer.iter().any(|it| it.starts_with(start))
-                && !newer.iter().any(|it| it == start)
-                && !arg.get_all_aliases().unwrap_or_default().contains(start)
-        };
-        let lost = Vec::from_iter((1..long.len()).map(|end| &long[..end]).filter(is_lost));
-        arg.aliases(lost)
-    })
+    root
 }
 
 /// The commands and options on a command line that are ignored or refused.

@@ -25,13 +25,12 @@ pub(super) struct Args {
 
 pub(super) async fn run(name: &str, args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    let project = found(&controller, name, controller.compose_project(name).await).await?;
+    let project = found(name, controller.compose_project(name).await)?;
     if project.operation.is_some_and(|operation| operation.finished_at.is_none()) {
         return Err(Error::msg(format!("cannot export {name} while an operation changes it"))
             .hint(format!("wait for it with `flynn compose -p {name} wait`")));
     }
-    let definition = controller.compose_definition(name).await;
-    let definition = definition.map_err(|error| Error::requiring("exporting projects", error))?;
+    let definition = controller.compose_definition(name).await?;
     if definition.data.to_string().len() > MAX_COMPOSE_REQUEST {
         context.stderr(
             "warning: the project's variables and files exceed the limit of an import: put large files into images",

@@ -3,7 +3,7 @@
 use controller_api::{App, ComposeLink, ComposeSource, GitSource, NewBuild};
 
 use crate::compose::apply::RunArgs;
-use crate::compose::{failed, normal_name};
+use crate::compose::normal_name;
 use crate::connection::{Controller, optional};
 use crate::context::Context;
 use crate::deploy::build;
@@ -76,8 +76,6 @@ async fn link_app(controller: &Controller, name: &str, options: ComposeSource) -
         return Err(Error::msg("--project-directory is not supported for a repository")
             .hint("write the paths in the compose files relative to the first one"));
     }
-    // An older controller would create a public app.
-    controller.templates().await.map_err(failed)?;
     let existing = optional(controller.app(name).await)?;
     let is_new = existing.is_none();
     let app = match existing {
@@ -91,7 +89,7 @@ async fn link_app(controller: &Controller, name: &str, options: ComposeSource) -
         Some(app) => app,
         None => {
             let app = App { team: options.team, private: true, ..App::named(name) };
-            controller.create_app(&app).await.map_err(failed)?
+            controller.create_app(&app).await?
         }
     };
     let stored = app.compose_link().unwrap_or_default();
@@ -105,7 +103,7 @@ async fn link_app(controller: &Controller, name: &str, options: ComposeSource) -
     };
     // Changing the link requires a higher role than deploying.
     if app.compose_link().as_ref() != Some(&link) {
-        controller.link_compose(name, &link).await.map_err(failed)?;
+        controller.link_compose(name, &link).await?;
     }
     Ok(is_new)
 }

@@ -149,21 +149,9 @@ pub(super) async fn run(
     let (service, command) = split(&args.words);
     let (services, goal) = ([service.to_owned()].into(), Some(ComposeGoal::Prepare));
     let selection = ComposeSelection { services, no_deps: args.no_deps, goal };
-    let mut change =
-        location.read(&UpdateArgs::default(), Some(selection.clone()), context.environment)?;
+    let mut change = location.read(&UpdateArgs::default(), Some(selection), context.environment)?;
     let (plan, steps) = change.apply_quietly(context).await?;
     select(&plan.project, service, context).await?;
-    // Controllers up to 0.5.0 leave a running service out of the plan, and its job gets the deployed definition.
-    if !plan.services.iter().any(|it| it.service == service) {
-        let mut up =
-            change.select(Some(ComposeSelection { goal: None, no_deps: true, ..selection }));
-        if !up.unchanged(context).await?.iter().any(|it| it == service) {
-            return Err(Error::unsupported(
-                "one-off jobs with undeployed changes to a running service",
-            )
-            .hint(format!("or deploy the changes first with `flynn compose up {service}`")));
-        }
-    }
     let release = steps.into_iter().find_map(|step| step.release);
     let mut words = match &args.entrypoint {
         Some(entrypoint) if command.is_empty() => {

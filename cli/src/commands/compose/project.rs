@@ -16,8 +16,7 @@ use crate::error::{Error, Result};
 pub(super) struct FileArgs {
     /// Compose file; later ones override earlier ones (default: COMPOSE_FILE, or compose.yaml and
     /// compose.override.yaml)
-    // The alias keeps an abbreviation that `--force-recreate` has made ambiguous.
-    #[arg(short, long = "file", alias = "f", value_name = "file")]
+    #[arg(short, long = "file", value_name = "file")]
     files: Vec<String>,
     /// File with variables for interpolation (default: COMPOSE_ENV_FILES, or .env)
     #[arg(long = "env-file", value_name = "file")]
@@ -81,7 +80,6 @@ impl Location {
         let first = options.compose_files.first().map(|file| absolute(&current, file));
         let of_first = first.as_deref().and_then(Path::parent);
         let path = given.as_deref().or(of_first).unwrap_or_else(|| default_directory(&current));
-        // Controllers up to 0.5.0 refuse the field, so it is set only where it matters.
         if of_first.is_some_and(|it| it != path) {
             options.project_directory = Some(".".to_owned());
         }

@@ -2,8 +2,7 @@
 
 use controller_api::DeletedComposeProject;
 
-use crate::compose::{apply, failed};
-use crate::connection::Controller;
+use crate::compose::apply;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::render::{age, time};
@@ -15,15 +14,8 @@ pub(super) struct Args {
     id: Option<String>,
 }
 
-async fn deleted(controller: &Controller) -> Result<Vec<DeletedComposeProject>> {
-    controller
-        .deleted_compose_projects()
-        .await
-        .map_err(|error| Error::requiring("restoring deleted projects", error))
-}
-
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
-    let projects = deleted(&context.controller()?).await?;
+    let projects = context.controller()?.deleted_compose_projects().await?;
     let header = ["NAME", "TEAM", "DELETED", "KEPT UNTIL", "ID"];
     context.list(json, projects, header, |project| {
         let DeletedComposeProject { id, name, team, deleted_at, kept_until } = project;
@@ -39,7 +31,7 @@ pub(super) async fn run(
 ) -> Result<()> {
     let wanted = args.id.clone().map_or_else(current, Ok)?;
     let controller = context.controller()?;
-    let mut found = deleted(&controller).await?;
+    let mut found = controller.deleted_compose_projects().await?;
     found.retain(|it| wanted == if args.id.is_some() { it.id.as_str() } else { it.name.as_str() });
     let Some(project) = found.first() else {
         return Err(Error::msg(format!("deleted project {wanted:?} not found"))
@@ -52,7 +44,7 @@ pub(super) async fn run(
             found.len()
         ))?;
     }
-    let operation = controller.restore_compose_project(&project.id).await.map_err(failed)?;
+    let operation = controller.restore_compose_project(&project.id).await?;
     apply::follow(&controller, operation, context).await?;
     context.stderr(format!("Restored {}.", project.name))
 }

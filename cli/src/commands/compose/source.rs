@@ -1,9 +1,8 @@
 //! `flynn compose source` and `diff`: the files that a project was deployed from.
 
-use controller_api::{ComposeSource, SourceDifference};
+use controller_api::SourceDifference;
 
 use crate::compose::found;
-use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 
@@ -30,21 +29,10 @@ pub(super) struct DiffArgs {
     to: Option<u32>,
 }
 
-async fn fetch(
-    controller: &Controller,
-    name: &str,
-    revision: Option<u32>,
-) -> Result<ComposeSource> {
-    controller
-        .compose_source(name, revision)
-        .await
-        .map_err(|error| Error::requiring("showing a project's source", error))
-}
-
 pub(super) async fn show(name: &str, args: &SourceArgs, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    found(&controller, name, controller.compose_project(name).await).await?;
-    let source = fetch(&controller, name, args.revision).await?;
+    found(name, controller.compose_project(name).await)?;
+    let source = controller.compose_source(name, args.revision).await?;
     if args.json {
         return context.json(&source);
     }
@@ -64,14 +52,13 @@ pub(super) async fn show(name: &str, args: &SourceArgs, context: &mut Context<'_
 
 pub(super) async fn diff(name: &str, args: &DiffArgs, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
-    let revisions =
-        found(&controller, name, controller.compose_project(name).await).await?.revisions;
+    let revisions = found(name, controller.compose_project(name).await)?.revisions;
     let number = |index: usize| revisions.get(index).map(|it| it.number);
     let (Some(from), Some(to)) = (args.from.or(number(1)), args.to.or(number(0))) else {
         return Err(Error::msg(format!("{name} has no two revisions to compare")));
     };
-    let old = fetch(&controller, name, Some(from)).await?;
-    let differences = old.differences(&fetch(&controller, name, Some(to)).await?);
+    let old = controller.compose_source(name, Some(from)).await?;
+    let differences = old.differences(&controller.compose_source(name, Some(to)).await?);
     if differences.is_empty() {
         return context.stderr(format!("Revisions {from} and {to} have the same source."));
     }

@@ -6,7 +6,7 @@ use controller_api::{
 use kit_terminal::Table;
 
 use crate::arguments::options::Json;
-use crate::compose::{apply, failed, found};
+use crate::compose::{apply, found};
 use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -15,12 +15,12 @@ use crate::render::age;
 
 async fn fetch(name: &str, context: &Context<'_>) -> Result<(Controller, ComposeProject)> {
     let controller = context.controller()?;
-    let project = found(&controller, name, controller.compose_project(name).await).await?;
+    let project = found(name, controller.compose_project(name).await)?;
     Ok((controller, project))
 }
 
 pub(super) async fn projects(args: &Json, context: &mut Context<'_>) -> Result<()> {
-    let projects = context.controller()?.compose_projects().await.map_err(failed)?;
+    let projects = context.controller()?.compose_projects().await?;
     let header = ["NAME", "TEAM", "SERVICES", "REVISION", "LAST OPERATION"];
     context.list(args.json, projects, header, |project| {
         let ComposeProject { name, team, services, revisions, operation, .. } = project;
@@ -158,6 +158,6 @@ pub(super) async fn cancel(name: &str, context: &mut Context<'_>) -> Result<()> 
     let (controller, project) = fetch(name, context).await?;
     let running = project.operation.filter(|operation| operation.finished_at.is_none());
     let running = running.ok_or_else(|| Error::msg(format!("{name} has no running operation")))?;
-    controller.cancel_compose(name, &running.id).await.map_err(failed)?;
+    controller.cancel_compose(name, &running.id).await?;
     context.stderr(format!("The operation ({}) starts no further step.", running.action))
 }

@@ -5,7 +5,7 @@ use controller_api::{ComposeDomain, ComposeGoal, ComposeSelection, ComposeSource
 use super::git;
 use super::project::{FileArgs, Location};
 use crate::compose::apply::RunArgs;
-use crate::compose::{PlacementArgs, UpdateArgs, failed};
+use crate::compose::{PlacementArgs, UpdateArgs};
 use crate::connection::optional;
 use crate::context::Context;
 use crate::error::Result;
@@ -152,7 +152,7 @@ pub(super) async fn build(
         let controller = context.controller()?;
         let project = optional(controller.compose_project(&location.name).await)?;
         for service in project.iter().flat_map(|it| &it.services).filter(|it| is_built(&it.name)) {
-            controller.clear_build_cache(&service.app).await.map_err(failed)?;
+            controller.clear_build_cache(&service.app).await?;
         }
     }
     get_images(location, services, ComposeGoal::Builds, pull || no_cache, context).await

@@ -13,7 +13,7 @@ use crate::error::{Error, Result};
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The team [default: the current app's team]
-    #[arg(long, alias = "t", global = true, value_name = "team")]
+    #[arg(long, global = true, value_name = "team")]
     team: Option<String>,
     /// Print JSON, with the values that can be read
     #[arg(long)]
@@ -58,11 +58,11 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let team = context.team(args.team).await?;
     let failed = |error: ClientError| match Error::from(error) {
-        error if error.is_missing() => Error::msg(format!(
-            "cannot find the shared variables of team {team:?}"
-        ))
-        .hint("they require a role on the team (see `flynn team`), and Flynn 0.4 on the cluster"),
-        error => error.plain(),
+        error if error.is_missing() => {
+            Error::msg(format!("cannot find the shared variables of team {team:?}"))
+                .hint("they require a role on the team (see `flynn team`)")
+        }
+        error => error,
     };
     let mut change = SharedEnvChange::default();
     match args.action {
@@ -150,7 +150,7 @@ async fn deploy_outdated(
     for (app, change) in outdated(variables) {
         context.stderr(format!("Deploying {app}."))?;
         let send = || controller.change_env(&app, &change);
-        deploy::request(controller, &app, context, send).await.map_err(Error::plain_if_invalid)?;
+        deploy::request(controller, &app, context, send).await?;
     }
     context.stderr("All apps have the current values.")
 }

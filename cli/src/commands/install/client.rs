@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Args;
 use super::ssh::{Facts, Ssh};
-use crate::connection::connect;
+use crate::connection::connect_to_any_version;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::git::setup::trust_in_git;
@@ -143,7 +143,8 @@ fn save(mut cluster: Cluster, access: &Facts, context: &mut Context<'_>) -> Resu
 }
 
 async fn contact(cluster: &Cluster) -> Result<()> {
-    let response = tokio::time::timeout(CONTACT_TIMEOUT, connect(cluster)?.ca_cert()).await;
+    let response =
+        tokio::time::timeout(CONTACT_TIMEOUT, connect_to_any_version(cluster)?.ca_cert()).await;
     response.map_err(|_| Error::msg("timed out"))??;
     Ok(())
 }

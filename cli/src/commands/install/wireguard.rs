@@ -61,7 +61,7 @@ pub(super) async fn exchange_keys(
         return Err(Error::msg(
             "--public-ips requires WireGuard keys, which not all hosts can create",
         )
-        .hint("use new hosts with Flynn 0.4.0 or later, and the default WireGuard port"));
+        .hint("use new hosts and the default WireGuard port"));
     }
     Ok(peers.map(|peers| peers.join(",")))
 }

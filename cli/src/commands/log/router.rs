@@ -2,7 +2,7 @@
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::{confirmed, supported};
+use crate::error::requests::confirmed;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
@@ -19,7 +19,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         Some(state) => controller.set_router_log(&app, state == "on").await,
         None => controller.router_log(&app).await,
     };
-    let log = supported(&controller, &app, "router lines", response).await?;
+    let log = response?;
     let state = if log.enabled { "on" } else { "off" };
     if args.state.is_none() {
         return if args.json { context.json(&log) } else { context.stdout(state) };

@@ -5,38 +5,25 @@ use std::time::Duration;
 use controller_api::{IssuedToken, LoginRedemption};
 
 use crate::browser::print_and_open;
-use crate::connection::{Controller, is_missing};
+use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::needs_update;
-use crate::error::{Error, Result, is_unauthorized};
+use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(600);
 /// An unreachable cluster must not delay the prompt for long.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Whether the cluster refuses passwords. False if it is older or unreachable: the login then reports that.
+/// Whether the cluster refuses passwords. False if it is unreachable: the login then reports that.
 pub(super) async fn is_required(controller: &Controller) -> bool {
     let methods = tokio::time::timeout(PROBE_TIMEOUT, controller.login_methods()).await;
     matches!(methods, Ok(Ok(methods)) if methods.sso_required)
-}
-
-/// Fails if the cluster's version lacks this `option` of `flynn login`. `controller` has no credential.
-pub(super) async fn check_support(controller: &Controller, option: &str) -> Result<()> {
-    match controller.login_methods().await {
-        Ok(_) => Ok(()),
-        Err(error) if is_missing(&error) || is_unauthorized(&error) => {
-            Err(needs_update(&format!("login {option}")))
-        }
-        Err(error) => Err(error.into()),
-    }
 }
 
 pub(super) async fn log_in(
     controller: &Controller,
     context: &mut Context<'_>,
 ) -> Result<IssuedToken> {
-    check_support(controller, "--browser").await?;
     let request = controller.create_login_request().await?;
     context.stderr(format!(
         "Open this URL in any browser, and approve the login if the page shows the code {}:",

@@ -8,7 +8,7 @@ use kit_http::{Client, Proxy, Request, encode_component};
 use serde::Deserialize;
 
 use crate::account::default_audience;
-use crate::connection::{connect, public_trust};
+use crate::connection::{connect_to_any_version, public_trust};
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::rc::Cluster;
@@ -45,8 +45,7 @@ pub(super) async fn log_in(
     if token.is_empty() {
         return Err(Error::msg("the job's OpenID Connect token is empty"));
     }
-    let controller = connect(cluster)?;
-    super::browser::check_support(&controller, "--oidc-app").await?;
+    let controller = connect_to_any_version(cluster)?;
     Ok(controller.exchange_token(&TokenExchange { app: app.to_owned(), token }).await?)
 }
 

@@ -7,7 +7,6 @@ use kit_terminal::Table;
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::error::requests::metrics_failed;
 use crate::receiver::read_url_and_headers;
 use crate::render::age;
 
@@ -49,10 +48,9 @@ struct Set {
 pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let push = match args.action {
-        None => controller.metrics_push().await.map_err(metrics_failed)?,
+        None => controller.metrics_push().await?,
         Some(Action::Set(set)) => {
-            let push =
-                controller.set_metrics_push(&read(set, context)?).await.map_err(metrics_failed)?;
+            let push = controller.set_metrics_push(&read(set, context)?).await?;
             if args.json {
                 return context.json(&push);
             }
@@ -62,7 +60,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
             ));
         }
         Some(Action::Remove) => {
-            controller.remove_metrics_push().await.map_err(metrics_failed)?;
+            controller.remove_metrics_push().await?;
             return context.stderr("Stopped pushing metrics.");
         }
     };

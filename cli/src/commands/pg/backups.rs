@@ -199,9 +199,7 @@ async fn enable(
     request: &BackupSetupRequest,
     context: &mut Context<'_>,
 ) -> Result<()> {
-    let started = controller.start_backup_setup(request).await;
-    let started =
-        started.map_err(|error| Error::requiring("this client's `pg backups enable`", error))?;
+    let started = controller.start_backup_setup(request).await?;
     operation::announce(context)?;
     let finished = operation::follow(controller, started, Some(APP), context).await?;
     finished.error.map_or(Ok(()), |error| Err(Error::msg(error)))
@@ -234,7 +232,8 @@ async fn release_id(controller: &Controller) -> Result<ReleaseId> {
     match optional(controller.app_release(APP).await)?.and_then(|release| release.id) {
         Some(id) => Ok(id),
         None if role::is_cluster_admin(controller).await? => {
-            Err(Error::unsupported("continuous backups"))
+            Err(Error::msg(format!("the system app {APP} is missing"))
+                .hint("add it with `flynn-host update`"))
         }
         None => Err(Error::msg("changing the backups requires the role cluster-admin")),
     }

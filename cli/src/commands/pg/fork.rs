@@ -58,8 +58,7 @@ pub(super) async fn database_at(
         Some(vars) => vars,
         None => Database::new(controller, source).await?.env,
     };
-    vars.remove("PGDATABASE")
-        .ok_or_else(|| Error::verbatim("missing PGDATABASE in app environment"))
+    vars.remove("PGDATABASE").ok_or_else(|| Error::msg("missing PGDATABASE in app environment"))
 }
 
 /// The release that an app had at the given time, if another has replaced it.

@@ -7,7 +7,6 @@ use kit_units::{Bytes, parse_size_with_unit};
 
 use crate::context::Context;
 use crate::database::{Attached, Selection};
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -34,7 +33,7 @@ pub(super) async fn run(args: Args, db: Selection<'_>, context: &mut Context<'_>
         keyspace_events: args.keyspace_events,
         memory_limit: args.memory,
     };
-    let read = async || controller.redis_settings(&app, &id).await.map_err(request_failed);
+    let read = async || controller.redis_settings(&app, &id).await;
     let mut settings = read().await?;
     if change != RedisSettingsChange::default() {
         let settled = async |mut settings: RedisSettings| {
@@ -48,8 +47,7 @@ pub(super) async fn run(args: Args, db: Selection<'_>, context: &mut Context<'_>
             context.stderr("Waiting for a running restart of the servers...")?;
             settled(settings).await?;
         }
-        let wanted = controller.change_redis_settings(&app, &id, &change).await;
-        let wanted = wanted.map_err(request_failed)?;
+        let wanted = controller.change_redis_settings(&app, &id, &change).await?;
         if wanted.is_restarting {
             context.stderr("Restarting the servers one at a time...")?;
         }

@@ -7,7 +7,6 @@ use kit_ids::ReleaseId;
 use kit_terminal::Table;
 
 use super::secrets;
-use crate::connection::optional;
 use crate::context::Context;
 use crate::deploy::{self, release_id};
 use crate::error::Result;
@@ -33,8 +32,8 @@ pub(super) async fn list(quiet: bool, context: &mut Context<'_>) -> Result<()> {
             .print(&releases.iter().map(|release| release_id(release) + "\n").collect::<String>());
     }
     let current = deploy::current(&controller, &app).await?.and_then(|release| release.id);
-    let deployments = optional(controller.deployments(&app).await)?;
-    let history = History { releases, current, deployments: deployments.unwrap_or_default() };
+    let deployments = controller.deployments(&app).await?;
+    let history = History { releases, current, deployments };
     context.table(&history.table(context.is_terminal()))
 }
 
@@ -50,21 +49,19 @@ impl History {
     pub fn table(&self, is_terminal: bool) -> Table {
         let has = |key: &str| self.releases.iter().any(|release| release.meta.contains_key(key));
         let has_commits = has("git.commit");
-        let has_authors = self.releases.iter().any(|release| !author(release).is_empty());
-        let has_numbers = self.releases.iter().any(|release| release.number != 0);
+        let has_authors = self.releases.iter().any(|release| !release.author.is_empty());
         let has_status = self.releases.len() > 1 || has_commits;
-        let by_number = is_terminal && has_numbers;
         let has_subjects = self.releases.iter().any(|release| release.commit_subject().is_some());
         let columns = [
-            ("Release", by_number),
-            ("ID", !by_number),
+            ("Release", is_terminal),
+            ("ID", !is_terminal),
             ("Created", true),
             ("Status", has_status),
             ("Commit", has_commits),
             ("Subject", is_terminal && has_subjects),
             ("Author", has_authors),
-            ("Number", has_numbers && !by_number),
-            ("Description", has_numbers),
+            ("Number", !is_terminal),
+            ("Description", true),
         ];
         let failed = self.failed();
         let rows = self.releases.iter().map(|release| {
@@ -75,7 +72,8 @@ impl History {
             };
             let meta = |key: &str| release.meta.get(key).cloned().unwrap_or_default();
             let commit = meta("git.commit").chars().take(SHORT_HASH).collect();
-            let (created, author) = (age(release.created_at), author(release));
+            let created = age(release.created_at);
+            let author = release.author.clone();
             [
                 release.label(),
                 release_id(release),
@@ -100,13 +98,5 @@ impl History {
             ended.filter_map(|deployment| deployment.new_release.as_ref()).collect::<BTreeSet<_>>()
         };
         &with(DeploymentStatus::Failed) - &with(DeploymentStatus::Complete)
-    }
-}
-
-/// Older controllers record only the author of the commit.
-fn author(release: &Release) -> String {
-    match release.number {
-        0 => release.meta.get("git.author").cloned().unwrap_or_default(),
-        _ => release.author.clone(),
     }
 }

@@ -3,10 +3,9 @@
 use controller_api::{Deployment, Release, RollbackPreview, VariableEffect, managed_variables};
 use kit_terminal::Table;
 
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::deploy::{self, release_id};
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Args)]
@@ -28,7 +27,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let Args { yes, dry_run, reveal, id } = args;
     let (controller, app) = context.controller_and_app()?;
     let current = controller.app_release(&app).await?;
-    let running = optional(controller.running_deployment(&app).await)?.flatten();
+    let running = controller.running_deployment(&app).await?;
     let running = running.filter(|it| it.old_release == current.id && it.new_release != current.id);
     let rollback = running.as_ref().and_then(|it| it.rollback.as_ref()).map(|it| it.target);
     let target: Release = match (id, rollback) {
@@ -45,41 +44,40 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         return cancel(&running, &current, (yes, dry_run), context).await;
     }
     if target.id == current.id {
-        return Err(Error::verbatim("Release id given is the current release."));
+        return Err(Error::msg("that is the current release"));
     }
-    if target.number != 0 && target.artifacts.is_empty() && !current.artifacts.is_empty() {
+    if target.artifacts.is_empty() && !current.artifacts.is_empty() {
         return Err(Error::msg(format!("cannot roll back to {}: it has no build", target.label()))
             .hint("`flynn release` lists the app's releases"));
     }
     let to = release_id(&target);
     let (name, from) = (context.release_name(&target), context.release_name(&current));
     if dry_run {
-        let preview = controller.preview_rollback(&app, &to).await.map_err(request_failed)?;
+        let preview = controller.preview_rollback(&app, &to).await?;
         if reveal && preview.token.is_empty() {
             context.stderr(format!("warning: {}", crate::role::hidden_values(&app)))?;
         }
         warn(Some(&preview), context)?;
         return context.print(&render(&preview, reveal));
     }
-    // An older controller has no previews.
     let preview = controller.preview_rollback(&app, &to).await;
-    let preview = if yes { preview.ok() } else { optional(preview)? };
+    let preview = if yes { preview.ok() } else { Some(preview?) };
     if let Some(preview) = preview.as_ref().filter(|_| !yes) {
         render(preview, reveal).lines().try_for_each(|line| context.stderr(line))?;
     }
     warn(preview.as_ref(), context)?;
     let preview = preview.filter(|_| !yes);
-    let mut question = format!("Are you sure you want to rollback to release {name:?}?");
-    if context.is_terminal() {
-        question = format!("Roll back to {name} ({})?", target.description);
-    } else if target.number != 0 {
-        question = format!("{}  {}\n{question}", target.label(), target.description);
-    }
+    let question = if context.is_terminal() {
+        format!("Roll back to {name} ({})?", target.description)
+    } else {
+        let question = format!("Are you sure you want to rollback to release {name:?}?");
+        format!("{}  {}\n{question}", target.label(), target.description)
+    };
     if !yes && !context.confirm(&question)? {
         return Ok(());
     }
     context.stderr(format!("Rolling back to release {name} from {from}."))?;
-    if target.number != 0 && !context.is_terminal() {
+    if !context.is_terminal() {
         context.stderr(format!("Deploying {} in place of {}.", target.label(), current.label()))?;
     }
     if let Some(id) = &target.id {
@@ -142,8 +140,7 @@ async fn deploy_previewed(
 ) -> Result<Deployment> {
     let send = || controller.roll_back(app, release, &preview.token);
     let deployment =
-        deploy::send_replacing(controller, app, deploy::ROLLBACK, context, send).await?;
-    let deployment = deployment.map_err(|error| Error::from(error).plain())?;
+        deploy::send_replacing(controller, app, deploy::ROLLBACK, context, send).await??;
     deploy::finish(controller, app, &deployment, context).await.map(|()| deployment)
 }
 
@@ -178,12 +175,7 @@ fn render(preview: &RollbackPreview, reveal: bool) -> String {
 
 /// The last release that served traffic, other than the current one. Failed ones are skipped.
 async fn previous(controller: &Controller, app: &str, current: &Release) -> Result<Release> {
-    let served = match controller.served_releases(app).await {
-        Ok(served) => served,
-        // An older controller may not support this query.
-        Err(error) if error.is_not_found() => controller.app_releases(app).await?,
-        Err(error) => return Err(error.into()),
-    };
+    let served = controller.served_releases(app).await?;
     let previous = served.into_iter().find(|release| release.id != current.id);
-    previous.ok_or_else(|| Error::verbatim("Not enough releases to perform a rollback."))
+    previous.ok_or_else(|| Error::msg("not enough releases to perform a rollback"))
 }

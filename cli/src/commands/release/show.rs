@@ -7,7 +7,7 @@ use super::secrets;
 use crate::connection::{Controller, optional_in_app};
 use crate::context::Context;
 use crate::deploy::{self, release_id};
-use crate::error::{Error, NOT_FOUND, Result};
+use crate::error::{Error, Result};
 use crate::lossless::Lossless;
 use crate::render::go_time;
 
@@ -32,7 +32,7 @@ pub(super) async fn run(
         None => {
             let (controller, app) = context.controller_and_app()?;
             let release = optional_in_app(controller.app_release_as(&app).await)?;
-            let missing = || Error::verbatim(NOT_FOUND).hint(format!("{app} has no release yet"));
+            let missing = || Error::msg(format!("{app} has no release yet"));
             (controller, release.ok_or_else(missing)?)
         }
     };
@@ -69,7 +69,7 @@ async fn table(controller: &Controller, release: &Release) -> Result<Table> {
             None => [format!("META[{key}]"), value.clone()],
         });
     }
-    let number = if release.number == 0 { String::new() } else { release.label() };
+    let number = release.label();
     let rows = [
         ("Number:", &number),
         ("Author:", &release.author),

@@ -3,7 +3,7 @@
 use controller_api::{KeptCopy, KeptReason, PurgeRequest, TeamServer};
 use kit_units::format_size;
 
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::database::resource::explain_unknown_provider;
 use crate::database::server_names::readable_name;
@@ -20,7 +20,7 @@ async fn servers(controller: &Controller, copies: &[KeptCopy]) -> Result<Vec<Tea
     if copies.iter().all(|copy| !copy.server.contains('-')) {
         return Ok(Vec::new());
     }
-    Ok(optional(controller.team_servers().await)?.unwrap_or_default())
+    Ok(controller.team_servers().await?)
 }
 
 fn server_name(copy: &KeptCopy, servers: &[TeamServer]) -> String {
@@ -119,7 +119,6 @@ pub(super) async fn purge(
         return Ok(());
     }
     let request = PurgeRequest { id, server: Some(copy.server.clone()) };
-    let purged = controller.purge_copy(provider, &request).await;
-    purged.map_err(|error| Error::requiring("purging copies", error))?;
+    controller.purge_copy(provider, &request).await?;
     context.stderr(format!("Destroyed {what}."))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use controller_api::{ClientError, TeamServer, TeamServerChange};
+use controller_api::{TeamServer, TeamServerChange};
 use kit_units::Bytes;
 
 use crate::context::Context;
@@ -25,13 +25,9 @@ pub(crate) enum Action {
     },
 }
 
-fn failed(error: ClientError) -> Error {
-    Error::requiring("database servers for teams", error)
-}
-
 /// `flynn resource servers`
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
-    let servers = context.controller()?.team_servers().await.map_err(failed)?;
+    let servers = context.controller()?.team_servers().await?;
     let size = |bytes| if bytes == 0 { String::new() } else { Bytes(bytes).to_string() };
     let row = |server: &TeamServer| {
         [
@@ -92,13 +88,13 @@ pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) ->
     }
     let controller = context.controller()?;
     let app = server_names::resolve(&controller, name).await?;
-    let mut server = controller.change_team_server(&app, &change).await.map_err(failed)?;
+    let mut server = controller.change_team_server(&app, &change).await?;
     if server.is_restarting {
         context.stderr(format!("Restarting {name}..."))?;
     }
     while server.is_restarting {
         tokio::time::sleep(POLL_INTERVAL).await;
-        server = controller.team_server(&app).await.map_err(failed)?;
+        server = controller.team_server(&app).await?;
     }
     let TeamServer { memory, disk, replicas, .. } = server;
     let lacks_space = server.space.is_some_and(|space| space.is_growing);
@@ -119,7 +115,7 @@ pub(super) async fn resize(name: &str, size: Size, context: &mut Context<'_>) ->
 pub(super) async fn remove(name: &str, yes: bool, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let app = server_names::resolve(&controller, name).await?;
-    controller.team_server(&app).await.map_err(failed)?;
+    controller.team_server(&app).await?;
     let question = format!(
         "The removed and moved databases on {name} can then no longer be restored, not even from its continuous backup. Are you sure you want to remove the server?"
     );
@@ -133,6 +129,6 @@ pub(super) async fn remove(name: &str, yes: bool, context: &mut Context<'_>) -> 
     if confirms_destruction(&result, "Remove the server", context)? {
         result = controller.delete_team_server_confirmed(&app).await;
     }
-    result.map_err(failed)?;
+    result?;
     context.stderr(format!("Removed {name}."))
 }

@@ -6,7 +6,7 @@ use super::{
     access, domain, key_pair, lookup, managed, moving, rewrite, service, settings, validity,
 };
 use crate::app;
-use crate::connection::{Controller, optional_in_app};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::requests::confirmed;
 use crate::error::{Error, Result};
@@ -33,8 +33,7 @@ struct NewHttp {
     #[command(flatten)]
     pair: key_pair::Files,
     /// Enable cookie-based sticky sessions
-    // The aliases keep abbreviations that `--strip-prefix` has made ambiguous.
-    #[arg(long, alias = "st")]
+    #[arg(long)]
     sticky: bool,
     /// Route only to the service's leader
     #[arg(long, overrides_with = "no_leader")]
@@ -110,10 +109,10 @@ pub(crate) struct Update {
     #[arg(long)]
     remove_certificate: bool,
     /// Enable cookie-based sticky sessions
-    #[arg(long, alias = "st", conflicts_with = "no_sticky")]
+    #[arg(long, conflicts_with = "no_sticky")]
     sticky: bool,
     /// Disable sticky sessions
-    #[arg(long, aliases = ["no-s", "no-st"])]
+    #[arg(long)]
     no_sticky: bool,
     /// Route only to the service's leader
     #[arg(long, conflicts_with = "no_leader")]
@@ -152,7 +151,6 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
         NewRoute::Http(new) => {
             let (domain, path) = domain::parse(new.domain.as_deref().unwrap_or_default())?;
             let certificate = new.pair.read(context)?;
-            new.rewrite.check_support(&controller, &app).await?;
             let service = service::choose(&controller, &app, new.service, context).await?;
             let mut route = Route {
                 port: i64::from(new.port),
@@ -167,7 +165,7 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
                 ..Route::http(domain, &service)
             };
             new.rewrite.apply(&mut route);
-            (route, Some((new.rewrite, new.settings)))
+            (route, Some(new.settings))
         }
         NewRoute::Tcp { service, port, leader, no_drain_backends, public } => {
             let service = service::choose(&controller, &app, service, context).await?;
@@ -213,15 +211,12 @@ pub(super) async fn add(add: Add, context: &mut Context<'_>) -> Result<()> {
             context.stdout(format!("{id} listening on port {}", saved.port))?
         }
     }
-    if let Some((_, settings)) = &flags {
+    if let Some(settings) = &flags {
         settings.show_password(context)?;
     }
     access::report_inherited(&route, &saved, context)?;
     earlier.report(&controller, &app, &saved, context).await?;
     app::warn_if_preview(&controller, &app, context).await?;
-    if let Some((rewrite, _)) = flags {
-        rewrite.check_saved(&saved)?;
-    }
     wait_for_routers(&controller, &app, "the route is saved").await?;
     managed::wait(&controller, &app, &saved, context).await
 }
@@ -244,7 +239,6 @@ fn warn(route: &Route, restricts: bool, context: &mut Context<'_>) -> Result<()>
 pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
     let (kind, id) = lookup::find(&controller, &app, &update.route, context).await?;
-    update.rewrite.check_support(&controller, &app).await?;
     let mut stored: Lossless<Route> = controller.route_as(&app, kind, &id).await?;
     let route = &mut stored.value;
     let before = Route { certificate: None, ..route.clone() };
@@ -254,7 +248,7 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
         }
         (None, RouteKind::Tcp) if update.settings.public => {}
         (None, RouteKind::Tcp | RouteKind::Udp) => {
-            return Err(Error::verbatim("No service name given"));
+            return Err(Error::msg("no service name given"));
         }
         (None, RouteKind::Http) => {}
     }
@@ -282,11 +276,6 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
         access::Snapshot::take(&controller, &app, update.settings.changes_access()).await?;
     let saved = controller.update_route_from(&app, kind, &id, &stored).await?;
     update.settings.show_password(context)?;
-    // An older controller ignores the flag.
-    let has_upload = saved.certificate.is_some() && saved.managed_certificate.is_none();
-    if update.remove_certificate && has_upload && stored.value.certificate.is_none() {
-        return Err(Error::unsupported("--remove-certificate"));
-    }
     match saved.kind {
         RouteKind::Http => context.stdout(format!("updated {}", update.route))?,
         RouteKind::Tcp | RouteKind::Udp => {
@@ -295,7 +284,6 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     }
     access::report_inherited(&stored.value, &saved, context)?;
     earlier.report(&controller, &app, &saved, context).await?;
-    update.rewrite.check_saved(&saved)?;
     wait_for_routers(&controller, &app, "the route is saved").await?;
     match update.settings.auto_certificate {
         true => managed::wait(&controller, &app, &saved, context).await,
@@ -303,12 +291,11 @@ pub(super) async fn update(update: Update, context: &mut Context<'_>) -> Result<
     }
 }
 
-/// Fails unless all routers serve the app's routes as they are stored. An older controller cannot tell.
+/// Fails unless all routers serve the app's routes as they are stored.
 pub(super) async fn wait_for_routers(
     controller: &Controller,
     app: &str,
     change: &str,
 ) -> Result<()> {
-    let confirmation = optional_in_app(controller.wait_for_routers(app).await)?;
-    confirmation.map_or(Ok(()), |it| confirmed(change, &it.unconfirmed))
+    confirmed(change, &controller.wait_for_routers(app).await?.unconfirmed)
 }

@@ -5,7 +5,6 @@ use kit_terminal::Table;
 
 use super::{lookup, managed, validity};
 use crate::context::Context;
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 pub(super) async fn run(name: Option<&str>, json: bool, context: &mut Context<'_>) -> Result<()> {
@@ -27,7 +26,7 @@ pub(super) async fn run(name: Option<&str>, json: bool, context: &mut Context<'_
     let (mut checks, mut wrong) = (std::collections::BTreeMap::new(), Vec::new());
     for route in &routes {
         let Some(id) = &route.id else { continue };
-        let check = controller.check_route(&app, id).await.map_err(request_failed)?;
+        let check = controller.check_route(&app, id).await?;
         if !json {
             let gap = if checks.is_empty() { "" } else { "\n" };
             context.print(&format!("{gap}{}", report(route, &check)))?;

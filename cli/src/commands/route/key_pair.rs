@@ -29,8 +29,8 @@ impl Files {
                 {
                     pem_file::refuse_other_format(file, &bytes)?;
                 }
-                return Err(Error::verbatim(
-                    "Both the TLS certificate AND private key need to be specified",
+                return Err(Error::msg(
+                    "both the TLS certificate and its private key are required",
                 ));
             }
         };

@@ -33,9 +33,9 @@ pub(super) async fn find(
     let found: Vec<&Route> = routes.iter().filter(is_named).collect();
     match found[..] {
         [route] => Ok((route.kind, route.id.clone().ok_or_else(not_found)?)),
-        // The original client's message for what looks like an ID.
+        // It looks like an ID.
         [] if !rest.is_empty() && first.chars().all(char::is_alphanumeric) => {
-            Err(Error::verbatim(format!("Route type {first} not supported.")))
+            Err(Error::msg(format!("unsupported route type {first}")))
         }
         [] => {
             Err(Error::msg(format!("app {app} has no route {name:?}")).hint(hint(&routes, &domain)))

@@ -5,7 +5,6 @@ use controller_api::{OtherRoutes, Route, RouteKind, RouteMove};
 use super::{access, change, lookup};
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::request_failed;
 use crate::error::{Error, Result};
 
 /// Arguments of `route move`.
@@ -36,7 +35,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
     let before = controller.route(&app, kind, &id).await?;
     let earlier =
         access::Snapshot::take(&controller, &request.app, before.restricts_access()).await?;
-    let moved = controller.move_route(&app, &id, &request).await.map_err(request_failed)?;
+    let moved = controller.move_route(&app, &id, &request).await?;
     context.stdout(format!("Moved {} to {}.", moved.domain, request.app))?;
     access::report_inherited(&before, &moved, context)?;
     earlier.report(&controller, &request.app, &moved, context).await?;

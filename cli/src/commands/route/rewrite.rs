@@ -1,10 +1,8 @@
-//! The options `--redirect-to`, `--strip-prefix`, `--rate-limit` and `--compress`, which older controllers and routers
-//! do not know.
+//! The options `--redirect-to`, `--strip-prefix`, `--rate-limit` and `--compress`.
 
 use controller_api::{RateLimit, Route};
 
-use crate::connection::{Controller, optional_in_app};
-use crate::error::{Error, Result};
+use crate::error::Result;
 
 #[derive(Debug, clap::Args)]
 #[group(id = "Rewrite")]
@@ -56,32 +54,6 @@ impl Flags {
         if self.rate_limit.is_some() {
             route.rate_limit.clone_from(&self.rate_limit);
         }
-    }
-
-    /// Fails before anything is changed if the controller would ignore a redirect or a stripped prefix.
-    pub(super) async fn check_support(&self, controller: &Controller, app: &str) -> Result<()> {
-        if self.redirect_to.is_none() && !self.strip_prefix {
-            return Ok(());
-        }
-        // Maintenance mode came with the same version.
-        let found = optional_in_app(controller.maintenance(app).await)?;
-        found.map(drop).ok_or_else(|| Error::unsupported("--redirect-to and --strip-prefix"))
-    }
-
-    /// Fails if the controller has ignored an option.
-    pub(super) fn check_saved(&self, saved: &Route) -> Result<()> {
-        let limits_rate = self.rate_limit.as_ref().is_some_and(|limit| !limit.is_empty());
-        if limits_rate && saved.rate_limit.is_none() {
-            let text =
-                "the route is saved without a limit: this cluster does not support --rate-limit";
-            return Err(Error::msg(text).hint("update the cluster"));
-        }
-        if self.compress && !saved.compresses() {
-            let text =
-                "the route is saved without compression: this cluster does not support --compress";
-            return Err(Error::msg(text).hint("update the cluster"));
-        }
-        Ok(())
     }
 }
 

@@ -37,15 +37,14 @@ pub(super) struct Flags {
     #[arg(long, value_name = "name")]
     add_user: Option<String>,
     /// Remove a basic auth user
-    // The aliases keep abbreviations that `--remove-certificate` has made ambiguous.
-    #[arg(long, value_name = "name", aliases = ["rem", "remo", "remov", "remove"])]
+    #[arg(long, value_name = "name")]
     remove_user: Option<String>,
     /// Open the route to everybody, although the app's other routes have a password or an allow list
     #[arg(long, conflicts_with_all = ["allow", "add_user", "remove_user"])]
     pub(super) public: bool,
     /// Whether the app's other routes get the same change of users or networks: follow or keep
     #[arg(long, value_name = "choice")]
-    other_routes: Option<OtherRoutes>,
+    pub(super) other_routes: Option<OtherRoutes>,
     // The password of the added user.
     #[arg(skip = hex::encode(rand::random::<[u8; 16]>()))]
     password: String,

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use controller_api::{
-    Autoscale, ClientError, ProcessCounts, ProcessScaling, ScalingPolicy, format_duration,
-    parse_duration,
+    Autoscale, ProcessCounts, ProcessScaling, ScalingPolicy, format_duration, parse_duration,
 };
 use kit_terminal::Table;
 
@@ -37,7 +36,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "percent", value_parser = parse_percent)]
     target_cpu: Option<Setting>,
     /// Turn autoscaling off, and keep the current number of jobs
-    #[arg(long, alias = "d", conflicts_with_all = ["min", "max", "target_requests", "target_cpu"])]
+    #[arg(long, conflicts_with_all = ["min", "max", "target_requests", "target_cpu"])]
     disable_autoscale: bool,
 }
 
@@ -113,11 +112,10 @@ pub(super) async fn change(
         }
     };
     let (controller, app) = context.controller_and_app()?;
-    let all = controller.scaling(&app).await.map_err(failed)?.processes;
+    let all = controller.scaling(&app).await?.processes;
     let old = all.iter().find(|process| process.process_type == *name);
     let policy = options.apply(name, old.map(|old| old.policy).unwrap_or_default())?;
-    let changed = controller.set_scaling_policy(&app, name, &policy).await;
-    let changed = changed.map_err(|error| Error::from(error).plain())?;
+    let changed = controller.set_scaling_policy(&app, name, &policy).await?;
     context.stderr(match policy.sleep_after {
         Some(after) => {
             format!("{name} sleeps after {} without a request.", format_duration(after.duration()))
@@ -133,7 +131,7 @@ pub(super) async fn change(
 
 pub(super) async fn status(json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let scaling = controller.scaling(&app).await.map_err(failed)?;
+    let scaling = controller.scaling(&app).await?;
     if json {
         return context.json(&scaling);
     }
@@ -181,11 +179,4 @@ pub(super) async fn warn_if_autoscaled(
         }
     }
     Ok(())
-}
-
-fn failed(error: ClientError) -> Error {
-    match Error::from(error) {
-        error if error.is_missing_in_app() => Error::unsupported("sleeping and autoscaling"),
-        error => error,
-    }
 }

@@ -32,7 +32,7 @@ impl Request {
             }
             let Some((name, spec)) = text.split_once('=').filter(|(name, _)| !name.is_empty())
             else {
-                return Err(Error::verbatim("ERROR: scale args must be of the form <typ>=<spec>"));
+                return Err(Error::msg("scale arguments must have the form TYPE=COUNT"));
             };
             let (count, tags) =
                 spec.split_once(',').map_or((spec, None), |(count, tags)| (count, Some(tags)));
@@ -59,7 +59,7 @@ impl Request {
         if unknown.is_empty() {
             return Ok(request);
         }
-        Err(Error::verbatim(format!("ERROR: unknown process types: {}", unknown.join(", "))))
+        Err(Error::msg(format!("unknown process types: {}", unknown.join(", "))))
     }
 }
 
@@ -72,16 +72,14 @@ pub(super) fn relative<'a>(text: &'a str, release: &Release) -> Option<(&'a str,
 }
 
 fn quantity(count: &str, text: &str) -> Result<u32, Error> {
-    let unreadable = || Error::verbatim(format!("ERROR: could not parse quantity in {text:?}"));
+    let unreadable = || Error::msg(format!("could not parse quantity in {text:?}"));
     if count.starts_with('+') {
         return Err(unreadable()
             .hint("give the total number of jobs without a sign, or a change as in `web+1`"));
     }
     let count: i64 = count.parse().map_err(|_| unreadable())?;
     if count < 0 {
-        return Err(Error::verbatim(format!(
-            "ERROR: process quantities cannot be negative in {text:?}"
-        )));
+        return Err(Error::msg(format!("process quantities cannot be negative in {text:?}")));
     }
     u32::try_from(count).map_err(|_| unreadable())
 }

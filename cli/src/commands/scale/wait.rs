@@ -98,7 +98,7 @@ pub(super) async fn until_complete(
     let (waited, shortfall) = (started.elapsed().as_secs(), progress.shortfall());
     let text =
         format!("timed out waiting for scale to complete (waited {waited} seconds): {shortfall}");
-    Err(Error::verbatim(text).hint(format!("the scheduler keeps trying; {next}")))
+    Err(Error::msg(text).hint(format!("the scheduler keeps trying; {next}")))
 }
 
 /// A job without a health check is up once it has started, so a request can complete although its jobs crash.
@@ -126,7 +126,7 @@ fn is_complete(event: &Event, request: &ScaleRequest, progress: &Progress) -> Re
         Some(ScaleState::Complete) => Ok(true),
         // A deployment replaces a request whose jobs are up, if the scheduler has not reported them yet.
         Some(ScaleState::Cancelled) if progress.is_reached() => Ok(true),
-        Some(ScaleState::Cancelled) => Err(Error::verbatim("scale request cancelled").hint(
+        Some(ScaleState::Cancelled) => Err(Error::msg("scale request cancelled").hint(
             "a deployment or a later request has replaced it: check the jobs with `flynn ps`, then try again",
         )),
         Some(ScaleState::Pending) | None => Ok(false),

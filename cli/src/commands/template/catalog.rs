@@ -8,7 +8,6 @@ use controller_api::{CatalogEntry, ComposeFile, Template};
 use kit_http::{Client, Request};
 use serde::de::DeserializeOwned;
 
-use crate::compose::failed;
 use crate::connection::{Controller, public_trust};
 use crate::context::Context;
 use crate::error::{Error, Result};
@@ -48,7 +47,7 @@ impl Catalog {
     /// All templates without their files, sorted by name.
     pub(super) async fn list(&self) -> Result<Vec<Template>> {
         let mut templates = match self {
-            Self::BuiltIn(controller) => controller.templates().await.map_err(failed)?,
+            Self::BuiltIn(controller) => controller.templates().await?,
             Self::Server { http, url } => {
                 let list = download(http, &format!("{url}/{META_FILE}")).await?;
                 let list = list.ok_or_else(|| Error::msg(format!("{url} has no {META_FILE}")))?;
@@ -79,7 +78,7 @@ impl Catalog {
         let missing = || Error::msg(format!("the catalog has no template {name:?}"));
         let listing = "`flynn template list` shows them; --catalog selects another catalog";
         if let Self::BuiltIn(controller) = self {
-            let templates = controller.templates().await.map_err(failed)?;
+            let templates = controller.templates().await?;
             let nearest = similar::nearest(name, templates.iter().map(|it| it.name.as_str()));
             let hint = nearest.map_or(listing.to_owned(), |it| format!("did you mean {it}?"));
             let found = templates.into_iter().find(|template| template.name == name);

@@ -1,14 +1,13 @@
 //! The user's other credentials, which a password change does not revoke.
 
-use controller_api::{ClientError, OtherCredentials, Timestamp};
+use controller_api::{OtherCredentials, Timestamp};
 use kit_terminal::Table;
 
 use super::invitations::purpose;
 use crate::account::rights;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::needs_update;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::render::time;
 
 pub(super) async fn run(
@@ -21,7 +20,7 @@ pub(super) async fn run(
         true => controller.revoke_other_credentials().await,
         false => controller.other_credentials().await,
     };
-    let found = found.map_err(explain)?;
+    let found = found?;
     if json {
         return context.json(&found);
     }
@@ -49,10 +48,6 @@ pub(super) async fn offer(
         return context.stderr("To revoke all of them: flynn user credentials --revoke");
     }
     run(true, false, controller, context).await
-}
-
-fn explain(error: ClientError) -> Error {
-    if error.is_not_found() { needs_update("user credentials") } else { error.into() }
 }
 
 fn table(OtherCredentials { tokens, ssh_keys, invitations, others }: &OtherCredentials) -> String {

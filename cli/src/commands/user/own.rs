@@ -6,7 +6,6 @@ use super::other_credentials;
 use crate::account::credentials::Credentials;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::needs_update;
 use crate::error::{Error, Result};
 
 #[derive(Debug, clap::Subcommand)]
@@ -73,10 +72,8 @@ pub(super) async fn totp(
     }
     if matches!(action, Totp::RecoveryCodes(_)) {
         let request = async |totp| controller.replace_recovery_codes(&proof(totp)).await;
-        return match credentials.with_totp(request, context).await {
-            Err(error) if error.is_missing() => Err(needs_update("user totp recovery-codes")),
-            codes => print_recovery_codes(&codes?, context),
-        };
+        let codes = credentials.with_totp(request, context).await?;
+        return print_recovery_codes(&codes, context);
     }
     let request = async |totp| controller.enroll_totp(&proof(totp)).await;
     let enrollment = credentials.with_totp(request, context).await?;
@@ -95,7 +92,7 @@ async fn confirm(
 ) -> Result<()> {
     let confirmed = controller.enable_totp(code).await;
     let codes = confirmed
-        .map_err(|error| Error::from(error).plain().hint(format!("nothing has changed: {next}")))?;
+        .map_err(|error| Error::from(error).hint(format!("nothing has changed: {next}")))?;
     context.stderr("Logins now require a one-time code.")?;
     print_recovery_codes(&codes, context)
 }

@@ -8,9 +8,8 @@ use kit_ids::ReleaseId;
 use kit_units::format_size;
 
 use super::existing;
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::job_failed;
 use crate::error::{Error, Result};
 use crate::render::time;
 use crate::terminal::{expand_id, is_short_id};
@@ -71,7 +70,7 @@ pub(super) async fn resize(name: &str, size: &str, context: &mut Context<'_>) ->
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_volumes(&app, process_type, path, size.unsigned_abs()).await;
-    if resized.map_err(job_failed)?.iter().any(|volume| volume.needs_restart) {
+    if resized?.iter().any(|volume| volume.needs_restart) {
         return context.stderr(format!(
             "Reserved {shown} for {name}. Its host cannot grow a mounted volume, so the next job gets the new size: \
              flynn -a {app} restart {process_type}"
@@ -105,7 +104,7 @@ pub(super) async fn change(
     context: &mut Context<'_>,
 ) -> Result<(ReleaseId, String)> {
     let send = || controller.change_volumes(app, &name.process_type, volumes);
-    let changed = deploy::request(controller, app, context, send).await.map_err(Error::plain)?;
+    let changed = deploy::request(controller, app, context, send).await?;
     if changed.unchanged {
         return Err(Error::Status(0));
     }
@@ -200,10 +199,7 @@ pub(super) async fn restore(
     let Name { process_type, path } = &name;
     let restored = match from {
         None => controller.restore_volumes(&app, process_type, path).await?,
-        Some(from) => {
-            optional(controller.orphaned_volumes(&app).await)?.ok_or_else(super::too_old)?;
-            controller.adopt_volumes(&app, from, process_type, path).await?
-        }
+        Some(from) => controller.adopt_volumes(&app, from, process_type, path).await?,
     };
     let size = restored.iter().map(|volume| volume.size).max().unwrap_or_default();
     let attach =

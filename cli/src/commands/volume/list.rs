@@ -5,7 +5,7 @@ use kit_terminal::Table;
 use kit_units::format_size;
 
 use super::existing;
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::deploy;
 use crate::error::Result;
@@ -163,8 +163,7 @@ pub(super) async fn removed(json: bool, context: &mut Context<'_>) -> Result<()>
 /// The volumes of deleted apps whose data still exists.
 pub(super) async fn orphaned(json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    controller.app(&app).await?;
-    let volumes = optional(controller.orphaned_volumes(&app).await)?.ok_or_else(super::too_old)?;
+    let volumes = controller.orphaned_volumes(&app).await?;
     if json {
         return context.json(&volumes);
     }

@@ -7,7 +7,7 @@ use kit_ids::VolumeId;
 use kit_terminal::Table;
 
 use super::existing;
-use crate::connection::{Controller, optional};
+use crate::connection::Controller;
 use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::render::time;
@@ -39,7 +39,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
     let to = args.to.as_ref().map(|id| id.parse().map_err(|_| format!("invalid host ID {id:?}")));
     let to = to.transpose().map_err(Error::msg)?;
     let volumes = existing(&controller, &app).await?;
-    let moves = moves_of(&controller, &app).await?;
+    let moves = controller.volume_moves(&app).await?;
     let started = if args.cancel {
         let unfinished = moves.iter().filter(|it| {
             it.finished_at.is_none()
@@ -57,7 +57,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
         let volume = choose(&volumes, &app, name)?;
         controller.move_volume(&app, &NewVolumeMove { volume, to }).await
     };
-    let started = started.map_err(|error| Error::from(error).plain())?;
+    let started = started?;
     if args.no_wait {
         return context.stderr(format!("To see the progress: flynn -a {app} volume moves"));
     }
@@ -97,11 +97,6 @@ fn choose(volumes: &[Volume], app: &str, name: &str) -> Result<VolumeId> {
     Err(Error::msg(problem).hint(format!("pass one of the IDs that `flynn -a {app} volume` lists")))
 }
 
-async fn moves_of(controller: &Controller, app: &str) -> Result<Vec<VolumeMove>> {
-    optional(controller.volume_moves(app).await)?
-        .ok_or_else(|| Error::unsupported("moving volumes"))
-}
-
 /// Prints the steps until the move has finished.
 async fn follow(
     controller: &Controller,
@@ -134,8 +129,7 @@ async fn follow(
 
 pub(super) async fn list(json: bool, context: &mut Context<'_>) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    controller.app(&app).await?;
-    let moves = moves_of(&controller, &app).await?;
+    let moves = controller.volume_moves(&app).await?;
     if json {
         return context.json(&moves);
     }

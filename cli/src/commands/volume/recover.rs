@@ -1,7 +1,7 @@
 //! `flynn volume recover`: replaces the volumes of lost hosts with their newest backups.
 
 use chrono::{DateTime, Utc};
-use controller_api::{ClientError, LostVolume, Recovery, RecoveryRequest, Timestamp};
+use controller_api::{LostVolume, Recovery, RecoveryRequest, Timestamp};
 use kit_terminal::Table;
 
 use crate::context::Context;
@@ -34,7 +34,7 @@ pub(crate) struct Args {
 pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
     let controller = context.controller()?;
     let request = request(args, context)?;
-    let planned = controller.preview_recovery(&request).await.map_err(failed)?;
+    let planned = controller.preview_recovery(&request).await?;
     show(&planned, context)?;
     if args.dry_run || planned.iter().all(|recovery| recovery.error.is_some()) {
         return conclude(planned.iter().flat_map(problems).collect());
@@ -46,7 +46,7 @@ pub(super) async fn run(args: &Args, context: &mut Context<'_>) -> Result<()> {
     if !args.yes && !context.confirm("Continue?")? {
         return Err(Error::msg("nothing was changed"));
     }
-    let started = controller.start_recovery(&request).await.map_err(failed)?;
+    let started = controller.start_recovery(&request).await?;
     let mut errors = Vec::from_iter(started.iter().flat_map(problems));
     if !args.detach {
         crate::operation::announce(context)?;
@@ -119,8 +119,4 @@ fn problems(recovery: &Recovery) -> Vec<String> {
 
 fn conclude(errors: Vec<String>) -> Result<()> {
     errors.into_iter().reduce(|all, next| all + "\n" + &next).map(Error::msg).map_or(Ok(()), Err)
-}
-
-fn failed(error: ClientError) -> Error {
-    Error::requiring("recovering volumes", error)
 }

@@ -7,8 +7,7 @@ use super::change::{change, kept_notice, unknown};
 use super::existing;
 use crate::connection::Controller;
 use crate::context::Context;
-use crate::error::requests::job_failed;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::{app, deploy, role};
 
 pub(super) async fn add(at: &str, wanted: SharedVolume, context: &mut Context<'_>) -> Result<()> {
@@ -18,13 +17,7 @@ pub(super) async fn add(at: &str, wanted: SharedVolume, context: &mut Context<'_
     let before = existing(&controller, &app).await?;
     let (name, is_own) = (wanted.name.clone(), wanted.app.is_empty());
     let share = VolumesChange { share: [(at.path.clone(), wanted)].into(), ..Default::default() };
-    let (_, release) = change(&controller, &app, &at, &share, context).await.map_err(|error| {
-        if error.description().contains("unknown field `share`") {
-            Error::unsupported("shared volumes")
-        } else {
-            error
-        }
-    })?;
+    let (_, release) = change(&controller, &app, &at, &share, context).await?;
     context.stderr(format!("Created release {release} with the shared volume {name} at {at}."))?;
     let is_converted = |it: &Volume| at.is_of(it) && it.decommissioned_at.is_none();
     if before.iter().any(is_converted) {
@@ -57,7 +50,7 @@ pub(super) async fn resize(name: &str, size: i64, context: &mut Context<'_>) -> 
         return context.stderr(format!("Created release {release}, in which {name} has {shown}."));
     }
     let resized = controller.resize_shared_volume(&app, name, size.unsigned_abs()).await;
-    if resized.map_err(job_failed)?.iter().any(|volume| volume.needs_restart) {
+    if resized?.iter().any(|volume| volume.needs_restart) {
         return context.stderr(format!(
             "Reserved {shown} for {name}. Its host cannot grow a mounted volume: scale all process types that use it \
              to 0, and then up again."
@@ -77,7 +70,7 @@ pub(super) async fn remove(yes: bool, name: &str, context: &mut Context<'_>) -> 
         return Ok(());
     }
     let removed = controller.remove_shared_volume(&app, name).await;
-    context.stderr(kept_notice(&app, name, &removed.map_err(|it| Error::from(it).plain())?))
+    context.stderr(kept_notice(&app, name, &removed?))
 }
 
 pub(super) async fn restore(
@@ -86,8 +79,7 @@ pub(super) async fn restore(
     context: &mut Context<'_>,
 ) -> Result<()> {
     let (controller, app) = context.controller_and_app()?;
-    let restored = controller.restore_shared_volume(&app, name, from).await;
-    restored.map_err(|error| Error::from(error).plain())?;
+    controller.restore_shared_volume(&app, name, from).await?;
     context.stderr(format!(
         "Restored the volume {name}. To mount it: flynn -a {app} volume add --name {name} TYPE:PATH"
     ))

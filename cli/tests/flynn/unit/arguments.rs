@@ -12,7 +12,7 @@ fn global_options_come_before_the_command() {
         "-a demo -c x ps -a",
         "-ademo -cx ps -a",
         "--app demo --cluster=x ps -a",
-        "--ap=demo --clus x ps -a",
+        "--app=demo --cluster x ps -a",
     ] {
         let invocation = parse_words(words).unwrap();
         assert_eq!(invocation.app.as_deref(), Some("demo"), "{words}");
@@ -26,6 +26,7 @@ fn bad_usage_shows_the_usage_and_fails() {
     for (words, reason) in [
         ("", None),
         ("--bogus=secret ps", Some("unknown option --bogus")),
+        ("--ap demo ps", Some("unknown option --ap")),
         ("-x", Some("unknown option -x")),
         ("-a", Some("-a requires a value")),
     ] {

@@ -22,7 +22,7 @@ fn the_app_option_is_taken_only_where_it_is_unambiguous() {
         ("env unset -- -a x", "|unset -- -a x|"),
         ("log -fn -a x", "|-fn -a x|"),
         ("log -fn5 -a x", "x|-fn5|"),
-        ("log --num -a x", "|--num -a x|"),
+        ("log --number -a x", "|--number -a x|"),
         ("log --number=5 -a x", "x|--number=5|"),
         ("ps -a x", "|-a x|"),
         ("ps -a --app x", "x|-a|"),

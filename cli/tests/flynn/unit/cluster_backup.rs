@@ -7,7 +7,7 @@ use axum::extract::RawQuery;
 use axum::routing::get;
 use cli::internals::cluster_backup::{Args, create, store};
 use cli::internals::cluster_backup_place::Place;
-use cli::internals::connection::connect;
+use cli::internals::connection::connect_to_any_version;
 use cli::internals::rc::Cluster;
 use controller_api::{Client as Controller, ClusterBackup};
 use sha2::{Digest as _, Sha512};
@@ -44,7 +44,7 @@ async fn listen() -> (tokio::net::TcpListener, Controller) {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let controller_url = format!("http://{}", listener.local_addr().unwrap());
     let cluster = Cluster { controller_url, ..Default::default() };
-    (listener, connect(&cluster).unwrap())
+    (listener, connect_to_any_version(&cluster).unwrap())
 }
 
 #[tokio::test]

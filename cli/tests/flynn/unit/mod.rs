@@ -4,7 +4,6 @@ mod account_link;
 mod archive;
 mod archive_lossless;
 mod archive_routes;
-mod archive_store_jobs;
 mod arguments;
 mod arguments_app_option;
 mod arguments_usage_error;

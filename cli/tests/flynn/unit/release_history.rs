@@ -18,9 +18,14 @@ fn table_shows_status_commit_and_author() {
     let ended = |id: &str, status: &str| -> Deployment {
         serde_json::from_str(&format!(r#"{{"new_release":"{id}","status":"{status}"}}"#)).unwrap()
     };
-    let git = r#""git.commit":"0123456789abcdef","git.author":"Ada""#;
+    let git = r#""git.commit":"0123456789abcdef""#;
+    let by_ada = |id, number| Release { number, author: "Ada".to_owned(), ..release(id, git) };
     let history = History {
-        releases: vec![release(IDS[2], git), release(IDS[1], git), release(IDS[0], "")],
+        releases: vec![
+            by_ada(IDS[2], 3),
+            by_ada(IDS[1], 2),
+            Release { number: 1, ..release(IDS[0], "") },
+        ],
         current: release(IDS[1], "").id,
         deployments: vec![
             ended(IDS[2], "failed"),
@@ -28,14 +33,15 @@ fn table_shows_status_commit_and_author() {
             ended(IDS[1], "failed"),
         ],
     };
-    let blank = " ".repeat(34);
-    let want = format!(
-        "ID{blank}  Created  Status   Commit      Author\n\
-         {}           failed   0123456789  Ada\n{}           current  0123456789  Ada\n\
-         {}                                \n",
-        IDS[2], IDS[1], IDS[0]
-    );
-    assert_eq!(history.table(false).render(), want);
+    let shown = history.table(false).render();
+    let rows = shown.lines().map(|row| Vec::from_iter(row.split_whitespace()).join(" "));
+    let want = [
+        "ID Created Status Commit Author Number Description".to_owned(),
+        format!("{} failed 0123456789 Ada v3", IDS[2]),
+        format!("{} current 0123456789 Ada v2", IDS[1]),
+        format!("{} v1", IDS[0]),
+    ];
+    assert_eq!(Vec::from_iter(rows), want);
 }
 
 #[test]
@@ -45,6 +51,6 @@ fn only_a_terminal_shows_the_subject_shortened_and_escaped() {
     let releases = vec![release(IDS[0], &git)];
     let history = History { releases, current: None, deployments: Vec::new() };
     let shown = history.table(true).render();
-    assert!(shown.ends_with(&format!("0123456  Fix \\u001b[2J{}...\n", "é".repeat(61))), "{shown}");
+    assert!(shown.contains(&format!("0123456  Fix \\u001b[2J{}...", "é".repeat(61))), "{shown}");
     assert!(!history.table(false).render().contains("Fix"));
 }

@@ -32,16 +32,16 @@ fn relative_changes_apply_to_the_current_counts() {
         assert_eq!(parse(words).unwrap().counts, [(name.to_owned(), want)].into(), "{words}");
     }
     assert_eq!(parse("web-3"), Err("cannot scale web-3: web is scaled to 2".to_owned()));
-    assert_eq!(parse("wbe+1"), Err("ERROR: unknown process types: \"wbe\"".to_owned()));
+    assert_eq!(parse("wbe+1"), Err("unknown process types: \"wbe\"".to_owned()));
 }
 
 #[test]
-fn errors_match_the_original_client() {
+fn invalid_arguments_are_named() {
     for (words, want) in [
-        ("web", "ERROR: scale args must be of the form <typ>=<spec>"),
-        ("web=x", "ERROR: could not parse quantity in \"web=x\""),
-        ("web=-1", "ERROR: process quantities cannot be negative in \"web=-1\""),
-        ("zz=1 aa=2", "ERROR: unknown process types: \"zz\", \"aa\""),
+        ("web", "scale arguments must have the form TYPE=COUNT"),
+        ("web=x", "could not parse quantity in \"web=x\""),
+        ("web=-1", "process quantities cannot be negative in \"web=-1\""),
+        ("zz=1 aa=2", "unknown process types: \"zz\", \"aa\""),
     ] {
         assert_eq!(parse(words), Err(want.to_owned()));
     }

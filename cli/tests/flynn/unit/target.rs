@@ -64,7 +64,7 @@ fn multiple_remotes_require_a_choice() {
     repo.git(&["remote", "add", "staging", "https://git.b.test/shop2.git"]);
     assert_eq!(
         repo.find(None, None),
-        "b: error: Multiple apps listed in git remotes, please specify one with the global -a option to \
+        "b: multiple apps listed in git remotes, please specify one with the global -a option to \
          disambiguate.\n\nAvailable Flynn remotes:\nflynn\nstaging"
     );
     repo.git(&["config", "flynn.remote", "staging"]);

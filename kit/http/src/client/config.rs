@@ -189,6 +189,7 @@ impl ClientBuilder {
             keys: None,
             headers: Arc::default(),
             follows_redirects: true,
+            server_check: None,
         })
     }
 }

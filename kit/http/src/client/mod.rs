@@ -9,6 +9,7 @@ mod keys;
 mod proxy;
 mod request;
 mod response;
+mod server_check;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -34,6 +35,7 @@ pub use keys::KeySource;
 pub use proxy::{PROXY_VARIABLES, Proxy};
 pub use request::Request;
 pub use response::Response;
+pub use server_check::ServerCheck;
 
 use crate::upgrade::{Upgraded, complete};
 
@@ -60,6 +62,7 @@ pub struct Client {
     /// Added to every request.
     headers: Arc<HeaderMap>,
     follows_redirects: bool,
+    server_check: Option<Arc<ServerCheck>>,
 }
 
 #[derive(Debug)]
@@ -107,6 +110,12 @@ impl Client {
     #[must_use]
     pub fn with_headers(self, headers: HeaderMap) -> Self {
         Self { headers: Arc::new(headers), ..self }
+    }
+
+    /// Refuses a server that fails this check.
+    #[must_use]
+    pub fn with_server_check(self, check: ServerCheck) -> Self {
+        Self { server_check: Some(Arc::new(check)), ..self }
     }
 
     /// Whether requests are sent with a key.
@@ -262,7 +271,10 @@ impl Client {
     /// Sends the request with the client's key and follows redirects. The future is boxed, because the compiler would
     /// otherwise analyze all of it again for every caller.
     fn send_following(&self, request: Request) -> BoxFuture<'_, Result<Response, ClientError>> {
-        Box::pin(self.send_with_key(request))
+        match &self.server_check {
+            Some(check) => Box::pin(check.send(self, request)),
+            None => Box::pin(self.send_with_key(request)),
+        }
     }
 
     async fn send_with_key(&self, mut request: Request) -> Result<Response, ClientError> {

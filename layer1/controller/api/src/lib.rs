@@ -103,6 +103,7 @@ mod trust;
 pub mod tunnel;
 mod variable_name;
 mod variables;
+mod version;
 mod volume;
 mod volume_move;
 mod volume_name;
@@ -307,6 +308,7 @@ pub use transfer::{ARTIFACT_UPLOAD_TIMEOUT, AppRole, RunImage};
 pub use trust::{NewTrustRule, TokenExchange, TrustRule};
 pub use variable_name::check_variable_name;
 pub use variables::Variable;
+pub use version::{VERSION, VERSION_HEADER};
 pub use volume::{
     META_VOLUME_ORIGIN, OrphanedVolume, ResizedVolume, SavedVolume, Volume, VolumeState, VolumeType,
 };

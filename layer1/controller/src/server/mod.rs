@@ -13,7 +13,7 @@ mod schemas;
 mod table;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use discoverd_api::{Instance, ServiceConfig};
 use kit_tasks::{Running, Tasks};
 use tokio::net::TcpListener;
@@ -118,5 +118,7 @@ fn router(controller: Controller) -> Router {
         .with_state(controller.clone());
     // Admission wraps the routing itself, whose `Allow` header would tell anonymous clients which paths exist.
     let routes = Router::new().fallback_service(kit_http::finish(routes));
-    routes.layer(from_fn_with_state(controller, auth::admit))
+    routes
+        .layer(from_fn_with_state(controller, auth::admit))
+        .layer(map_response(about::add_version))
 }

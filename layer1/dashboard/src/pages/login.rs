@@ -43,7 +43,7 @@ async fn show(
     render(&LoginPage { page, next, methods: login_methods(&api).await })
 }
 
-/// Only passwords if the controller is older or unavailable. A login then reports the cause.
+/// Only passwords if the controller is unavailable. A login then reports the cause.
 pub(super) async fn login_methods(api: &Client) -> LoginMethods {
     api.login_methods().await.unwrap_or_default()
 }

@@ -134,7 +134,7 @@ async fn roll_back_and_delete_release(platform: &Platform) -> anyhow::Result<()>
     ensure!(!listed.contains(&before), "{listed}");
     let current = serving_release(platform).await?;
     let (output, succeeded) = flynn(platform, &["release", "delete", "-y", &current]).await?;
-    let refusal = "validation_error: cannot delete current app release";
+    let refusal = "error: cannot delete current app release";
     ensure!(!succeeded && output.contains(refusal), "{output}");
     Ok(())
 }

@@ -260,7 +260,7 @@ async fn works_again(platform: &Platform) -> anyhow::Result<()> {
     });
     works.await.with_context(|| format!("{last:?}"))?;
     until("jobs start", async || {
-        let asked = platform.flynn(&["-a", "hello", "scale", "-n", "web=3"]);
+        let asked = platform.flynn(&["-a", "hello", "scale", "-d", "web=3"]);
         let listed = platform.flynn(&["-a", "hello", "ps"]).unwrap_or_default();
         asked.is_ok() && listed.lines().filter(|line| line.contains(" up ")).count() == 3
     })

@@ -34,7 +34,7 @@ fn misbehaving_apps_and_visitors_do_not_slow_down_others() {
         drop(visitors);
         stop_jobs(&platform, &jobs).await?;
         for app in ["quiet", "large", "sockets"] {
-            platform.flynn(&["-a", app, "scale", "-n", "web=0"])?;
+            platform.flynn(&["-a", app, "scale", "-d", "web=0"])?;
         }
         let during = during?;
         println!("p99: {before:?}, then {during:?}; memory: {memory_before} MB, then {memory} MB");

@@ -32,6 +32,6 @@ async fn run(cluster: &Cluster, output: &mut dyn Write) -> Result<()> {
     let args = Args { to, keep, encrypt_to, no_volumes: !volumes, ..Args::default() };
     // The proxy is for the bucket.
     crate::ignore_proxy();
-    let controller = crate::connection::connect(cluster)?;
+    let controller = crate::connection::connect_to_any_version(cluster)?;
     super::create(&controller, &args, Path::new("/"), &mut std::io::sink(), output).await
 }

@@ -80,7 +80,7 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         (Some(Action::Drill(wait)), _) => (controller.run_backup_drill().await, wait),
         (Some(Action::Check(wait)), _) => return check(&controller, wait, context).await,
         (Some(Action::Convert), _) => {
-            let converted = controller.convert_backup_schedule().await.map_err(unsupported)?;
+            let converted = controller.convert_backup_schedule().await.map_err(failed)?;
             let location = converted.settings.location;
             context.stderr(format!(
                 "Backups are incremental now. The archives in {location} stay until you delete them."
@@ -146,7 +146,7 @@ async fn set(
 }
 
 async fn check(controller: &Controller, wait: &Wait, context: &mut Context<'_>) -> Result<()> {
-    let started = controller.start_backup_check().await.map_err(unsupported)?;
+    let started = controller.start_backup_check().await.map_err(failed)?;
     if wait.detach {
         return context.stdout(started.id);
     }
@@ -275,18 +275,10 @@ fn describe(run: &Run) -> String {
     format!("{}{when} (run {}){error}", run.state, short_id(&run.id))
 }
 
-fn unsupported(error: ClientError) -> Error {
-    match error.api() {
-        Some(_) => failed(error),
-        None => Error::requiring("incremental backups", error),
-    }
-}
-
 pub(super) fn failed(error: ClientError) -> Error {
     if error.is_not_found() && error.api().is_some() {
         return Error::from(error)
-            .plain()
             .hint("create one with `flynn cluster backup schedule --to s3://BUCKET/PREFIX`");
     }
-    Error::requiring("backup schedules", error)
+    error.into()
 }

@@ -129,8 +129,8 @@ impl Client {
             if is_new_state && replacement.is_some() && deployment.cancellation.is_none() {
                 match self.cancel_deployment(app, &id, replacement).await {
                     Ok(canceled) => canceled.cancellation.into_iter().for_each(&mut on_replaced),
-                    // It cannot be replaced, or the controller is too old.
-                    Err(error) if error.is_conflict() || error.is_not_found() => {}
+                    // It cannot be replaced.
+                    Err(error) if error.is_conflict() => {}
                     Err(error) => return Err(error),
                 }
             }

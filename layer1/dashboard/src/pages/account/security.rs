@@ -50,11 +50,7 @@ async fn show(page: Page) -> View {
     sessions.sort_by_key(|session| !session.is_used_by(&page));
     let has_totp = page.who.user.as_ref().is_some_and(|user| user.totp == Some(true));
     let recovery_codes = page.who.user.as_ref().and_then(|user| user.recovery_codes);
-    let mut others = match page.api.other_credentials().await {
-        // During an update, the controller may be older.
-        Err(error) if error.is_not_found() => OtherCredentials::default(),
-        others => others?,
-    };
+    let mut others = page.api.other_credentials().await?;
     others.tokens.retain(|token| !token.session);
     let has_password = page.who.user.as_ref().is_none_or(|user| user.has_password != Some(false));
     let is_linked = page.who.user.as_ref().is_some_and(|user| user.sso == Some(true));

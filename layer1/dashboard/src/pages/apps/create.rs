@@ -195,7 +195,7 @@ impl NewApp {
             }
         };
         if setup != AppSetup::default() {
-            source::set_up(api, name, &setup).await?;
+            api.set_up_app(name, &setup).await?;
         }
         if !setup.databases.is_empty() {
             // The next page shows each database that has failed or is still being added.

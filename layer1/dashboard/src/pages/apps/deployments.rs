@@ -45,7 +45,7 @@ struct Paging {
 struct HistoryPage {
     page: AppPage,
     entries: Vec<Entry>,
-    /// Absent without a build, and with an older controller.
+    /// Absent without a build.
     source: Option<AppSource>,
     newer: Option<usize>,
     older: Option<usize>,

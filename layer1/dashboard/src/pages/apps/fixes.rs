@@ -13,7 +13,7 @@ use controller_api::{
 use kit_http::routing::post;
 use kit_units::format_size;
 
-use super::source::{self, Source};
+use super::source::Source;
 use super::{app_path, release};
 use crate::Routes;
 use crate::action::{Done, Fields};
@@ -213,7 +213,7 @@ fn source_of(build: &Build) -> Option<Source> {
 async fn build_again(api: &Client, app: &str, earlier: &Build, setup: AppSetup) -> Result<Done> {
     let Some(source) = source_of(earlier) else {
         if setup != AppSetup::default() {
-            source::set_up(api, app, &setup).await?;
+            api.set_up_app(app, &setup).await?;
         }
         return Ok(Done::notice("The change is saved. Push or upload the code again to build it."));
     };

@@ -224,17 +224,8 @@ impl Source {
             }
             Self::Example(example) => setup.archive = Some(hex::encode(example.archive())),
         }
-        set_up(api, app, &setup).await?.ok_or(Error::Internal)
+        api.set_up_app(app, &setup).await?.ok_or(Error::Internal)
     }
-}
-
-pub(super) async fn set_up(api: &Client, app: &str, setup: &AppSetup) -> Result<Option<Build>> {
-    api.set_up_app(app, setup).await.map_err(|error| {
-        match error.is_not_found() && error.missing_kind().is_none() {
-            true => Error::invalid("The controller is being updated. Try again in a minute."),
-            false => error.into(),
-        }
-    })
 }
 
 /// Whether the URL is `USER@HOST:PATH` or `ssh://…`, and has no password that a link would reveal.

@@ -43,15 +43,7 @@ pub(super) async fn run(
     done: impl FnOnce(&Operation) -> String + Send + 'static,
 ) -> Result<Done> {
     steps::run(page, |page| async move {
-        let started =
-            page.api.start_operation(&page.app.name, &request).await.map_err(|error| {
-                match error.is_not_found() && error.missing_kind().is_none() {
-                    true => {
-                        Error::invalid("The controller is being updated. Try again in a minute.")
-                    }
-                    false => error.into(),
-                }
-            })?;
+        let started = page.api.start_operation(&page.app.name, &request).await?;
         let progress = Done::default().go_to(operations::path(&started.id));
         let followed = timeout(WAIT_TIMEOUT, page.api.follow_operation(started, |_| {})).await;
         let Some(operation) = followed.ok().transpose()?.filter(|it| it.error.is_none()) else {

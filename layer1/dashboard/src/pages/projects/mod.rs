@@ -54,7 +54,7 @@ async fn require(page: &Page, name: &str, role: Role) -> Result<ComposeProject> 
     (project.role >= Some(role)).then_some(project).ok_or_else(refusal)
 }
 
-/// `None` if the source is not stored, or the controller is older.
+/// `None` if the source is not stored.
 async fn stored_source(
     api: &Client,
     project: &str,

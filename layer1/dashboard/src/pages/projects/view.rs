@@ -31,11 +31,7 @@ struct ListPage {
 }
 
 async fn list(page: Page) -> View {
-    // An older controller keeps no deleted projects.
-    let deleted = match page.api.deleted_compose_projects().await {
-        Err(error) if error.is_not_found() => Vec::new(),
-        deleted => deleted?,
-    };
+    let deleted = page.api.deleted_compose_projects().await?;
     render(&ListPage { projects: page.api.compose_projects().await?, deleted, page })
 }
 
@@ -107,11 +103,7 @@ async fn show(page: Page, Path(name): Path<String>, Query(selection): Query<Sele
     if let Some(latest) =
         project.operation.as_ref().filter(|it| it.status != OperationStatus::Complete)
     {
-        // An older controller lacks the endpoint.
-        operation = match page.api.any_operation(&latest.id).await {
-            Err(error) if error.is_not_found() => None,
-            found => Some(found?),
-        };
+        operation = Some(page.api.any_operation(&latest.id).await?);
     }
     render(&ProjectPage { page, project, operation, template, credentials })
 }
