@@ -58,13 +58,12 @@ impl Registry {
 }
 
 impl Caller {
-    /// Checks an action that has no app.
-    pub(crate) async fn authorize(&self, action: Action) -> Result<(), Error> {
+    /// Checks only the credential.
+    pub(crate) async fn authorize_login(&self) -> Result<(), Error> {
         match self {
-            Self::Build(_) if action == Action::Login => Ok(()),
-            Self::Build(_) => Err(unauthorized()),
+            Self::Build(_) => Ok(()),
             Self::Client(controller) => {
-                let request = AuthorizeRequest::new(action, None);
+                let request = AuthorizeRequest::new(Action::Login, None);
                 controller.authorize(&request).await.map(drop).map_err(refused)
             }
         }

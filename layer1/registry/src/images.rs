@@ -100,17 +100,16 @@ impl Images {
         if let Some(build) = build {
             manifest.meta.insert(META_BUILD.to_owned(), build.to_string());
         }
-        let known = self.register(manifest, Some(target), meta.clone()).await?;
+        let known = self.register(manifest, target, meta.clone()).await?;
         // The same image may have been pushed under another name before.
         Ok(Artifact { meta: known.meta.into_iter().chain(meta).collect(), ..known })
     }
 
-    /// Stores a Flynn manifest and creates its artifact in the controller. The old push API has no target, so its
-    /// artifacts belong to no app.
-    pub(crate) async fn register(
+    /// Stores a Flynn manifest and creates its artifact in the controller.
+    async fn register(
         &self,
         manifest: ImageManifest,
-        target: Option<&Target>,
+        target: &Target,
         meta: BTreeMap<String, String>,
     ) -> Result<Artifact, Error> {
         let failed = |error: ManifestError| Error::internal("encode the manifest", &error);
@@ -120,11 +119,14 @@ impl Images {
         let (uri, layers) = (self.url(&name), self.url(names::LAYERS));
         let mut artifact =
             kit_artifact::Artifact::of_manifest(manifest, uri, layers).map_err(failed)?;
-        artifact.id = target.and_then(|target| target.build.clone());
+        artifact.id.clone_from(&target.build);
         artifact.meta = meta;
         artifact.meta.insert(META_BLOBSTORE.to_owned(), "true".to_owned());
-        let owner = target.map(|target| format!("?app={}", target.id)).unwrap_or_default();
-        Ok(self.controller.http().post_json(&format!("/artifacts{owner}"), &artifact).await?)
+        Ok(self
+            .controller
+            .http()
+            .post_json(&format!("/artifacts?app={}", target.id), &artifact)
+            .await?)
     }
 
     fn url(&self, name: &str) -> String {

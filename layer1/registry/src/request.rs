@@ -1,7 +1,6 @@
-//! Parses requests of the distribution API and of the older `flynn docker push` API. Repository names contain slashes,
-//! so paths are parsed from the end.
+//! Parses requests of the distribution API. Repository names contain slashes, so paths are parsed from the end.
 
-use http::{HeaderMap, Method, Uri};
+use http::{HeaderMap, Uri};
 use kit_oci::{Digest, Repository, Tag};
 use serde::Deserialize;
 use uuid::Uuid;
@@ -24,14 +23,6 @@ pub(crate) enum Operation {
 pub(crate) enum Reference {
     Tag(Tag),
     Digest(Digest),
-}
-
-/// A request of an older client.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum OldOperation {
-    Find(Digest),
-    Make(Digest),
-    CreateArtifact,
 }
 
 impl Operation {
@@ -67,21 +58,6 @@ impl Operation {
             Reference::Tag(tag)
         };
         Ok(Self::Manifest(repository(name)?, reference))
-    }
-}
-
-impl OldOperation {
-    /// Returns `None` for unknown endpoints.
-    pub(crate) fn parse(method: &Method, path: &str) -> Option<Self> {
-        if path == "/artifact" && method == Method::POST {
-            return Some(Self::CreateArtifact);
-        }
-        let tar = format!("sha256:{}", path.strip_prefix("/layer/")?).parse().ok()?;
-        match *method {
-            Method::GET => Some(Self::Find(tar)),
-            Method::POST => Some(Self::Make(tar)),
-            _ => None,
-        }
     }
 }
 

@@ -27,7 +27,7 @@ use crate::manifests::Manifests;
 use crate::names::RepositoryDir;
 use crate::ownership::Ownership;
 use crate::quota::Quotas;
-use crate::request::{OldOperation, Operation};
+use crate::request::Operation;
 use crate::store::Store;
 use crate::uploads::Uploads;
 
@@ -86,7 +86,6 @@ pub(crate) struct Parts {
     pub(crate) ownership: Ownership,
     pub(crate) uploads: Uploads,
     pub(crate) manifests: Manifests,
-    pub(crate) layers: Layers,
     pub(crate) images: Images,
     /// With the registry's own credential.
     pub(crate) controller: Client,
@@ -123,7 +122,7 @@ impl Parts {
             store: store.clone(),
             blobs: blobs.clone(),
             manifests: manifests.clone(),
-            layers: layers.clone(),
+            layers,
             controller: controller.clone(),
             blobstore_url: config.blobstore_url.clone(),
         };
@@ -136,7 +135,6 @@ impl Parts {
             ownership,
             uploads,
             manifests,
-            layers,
             images,
             controller,
             pushes,
@@ -178,19 +176,7 @@ async fn handle(State(registry): State<Registry>, request: Request<Body>) -> Res
         response.headers_mut().insert(name, version);
         return response;
     }
-    let allowed = match registry.caller(request.headers()) {
-        Ok(caller) => caller.authorize(Action::LegacyPush).await,
-        Err(error) => Err(error),
-    };
-    match (allowed, OldOperation::parse(request.method(), &path)) {
-        (Ok(()), Some(operation)) => registry.old_client(operation, request.into_body()).await,
-        (Ok(()), None) => not_found(),
-        // Older clients expect a 401 without a body.
-        (Err(error), _) if error.code == Code::Unauthorized => {
-            StatusCode::UNAUTHORIZED.into_response()
-        }
-        (Err(error), _) => error.into_response(),
-    }
+    crate::from_0_6::refuse_upload(&path).unwrap_or_else(not_found)
 }
 
 impl Registry {
@@ -267,7 +253,7 @@ impl Registry {
                 self.upload(&target(name).await?, id, &method, request).await
             }
             (operation, _) => {
-                caller.authorize(Action::Login).await?;
+                caller.authorize_login().await?;
                 let is_check = operation? == Operation::Check && is_read;
                 is_check.then(|| StatusCode::OK.into_response()).ok_or_else(unsupported)
             }

@@ -125,13 +125,6 @@ impl Uploads {
             })
     }
 
-    /// Writes a request body to an anonymous file.
-    pub(crate) async fn receive(&self, body: Body) -> Result<std::fs::File, UploadError> {
-        let mut data = Data::new(&self.dir)?;
-        data.take(body, self.limits).await?;
-        Ok(data.file.into_std().await)
-    }
-
     /// The number of bytes received.
     pub(crate) async fn length(&self, app: &AppId, id: Uuid) -> Result<u64, UploadError> {
         let data = self.data(app, id).await?;

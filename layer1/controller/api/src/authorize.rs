@@ -46,8 +46,6 @@ pub enum Action {
     Push,
     /// Create a database for an add-on of `app.json`.
     AddResource,
-    /// Use the API of the original's `flynn docker push`, which names no app.
-    LegacyPush,
 }
 
 /// An action of a git or registry client.

@@ -19,11 +19,6 @@ pub(crate) async fn post(
 ) -> Result<Json<Authorization>> {
     let (role, summary) = match action {
         Action::Login => return Ok(Json(Authorization::default())),
-        Action::LegacyPush => {
-            audit::set_action("Push an image with an older client");
-            caller.require_cluster_admin("the push API of older clients")?;
-            return Ok(Json(Authorization::default()));
-        }
         // Repositories and images often contain secrets, so viewers cannot read them.
         Action::Pull => (Role::Deployer, "Pull code or an image"),
         Action::Push => (Role::Deployer, "Push code or an image"),

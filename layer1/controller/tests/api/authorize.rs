@@ -13,14 +13,14 @@ async fn each_action_needs_its_role() {
     assert_eq!(server.post("/apps", system).await.status, 200);
     // The base64 form of ":key".
     let mut callers = vec![
-        ("Basic OmtleQ==".to_owned(), "ok ok ok ok ok ok 404"),
-        ("Bearer key".to_owned(), "401 401 401 401 401 401 401"),
+        ("Basic OmtleQ==".to_owned(), "ok ok ok ok ok 404"),
+        ("Bearer key".to_owned(), "401 401 401 401 401 401"),
     ];
     for (name, role, team, want) in [
-        ("stranger", "admin", "blog", "ok 404 404 404 403 404 404"),
-        ("viewer", "viewer", "shop", "ok 403 403 403 403 404 404"),
-        ("deployer", "deployer", "shop", "ok ok ok 403 403 404 404"),
-        ("admin", "admin", "shop", "ok ok ok ok 403 404 404"),
+        ("stranger", "admin", "blog", "ok 404 404 404 404 404"),
+        ("viewer", "viewer", "shop", "ok 403 403 403 404 404"),
+        ("deployer", "deployer", "shop", "ok ok ok 403 404 404"),
+        ("admin", "admin", "shop", "ok ok ok ok 404 404"),
     ] {
         let user = server.user(name, role, On::Team(team)).await;
         callers.push((format!("Bearer {}", user.token), want));
@@ -33,7 +33,6 @@ async fn each_action_needs_its_role() {
             (Action::Pull, Some("demo")),
             (Action::Push, Some("demo")),
             (Action::AddResource, Some("demo")),
-            (Action::LegacyPush, None),
             (Action::Push, Some("system")),
             (Action::Push, Some("missing")),
         ] {

@@ -60,7 +60,6 @@ pub(crate) async fn guard(
         |role| ApiError::forbidden(format!("this requires the role {role}")).into_response();
     match (wanted.action, role.filter(|_| matches!(wanted.app.as_deref(), Some(APP | NAME)))) {
         (Action::Login, _) => Json(json!({})).into_response(),
-        (Action::LegacyPush, _) => forbidden(Role::ClusterAdmin),
         (_, None) => ApiError::object_not_found("app not found").into_response(),
         (_, Some(Role::Viewer)) => forbidden(Role::Deployer),
         (_, Some(_)) => Json(json!({"app": {"id": APP, "name": NAME}})).into_response(),
@@ -92,8 +91,6 @@ async fn pushes_and_pulls_need_the_role_deployer() {
     assert_eq!(world.controller.state().accounts.changes, want);
     let blob = format!("/v2/demo/blobs/{}", Digest::sha256(&image.layers[0]));
     assert_eq!(world.send(Method::GET, &blob, "").await.body, image.layers[0][..]);
-    let legacy = world.send(Method::GET, &format!("/layer/{}", image.tars[0].hex()), "").await;
-    assert_eq!(legacy.error(), "403 DENIED: this requires the role cluster-admin");
     // The controller has this app, but hides it.
     let hidden = world.send(Method::GET, "/v2/second/tags/list", "").await.error();
     let missing = world.send(Method::GET, "/v2/absent/tags/list", "").await.error();

@@ -13,6 +13,16 @@ use crate::image::{Image, archive};
 use crate::world::{Reply, World};
 
 #[tokio::test]
+async fn the_upload_api_of_0_6_names_its_replacement() {
+    let world = World::start().await;
+    let refused = world.send(Method::GET, "/layer/0", "").await;
+    assert_eq!(refused.status, StatusCode::FORBIDDEN);
+    assert!(refused.json()["message"].as_str().unwrap().contains("flynn deploy --image"));
+    assert_eq!(world.send(Method::GET, "/other", "").await.status, StatusCode::NOT_FOUND);
+    world.stop().await;
+}
+
+#[tokio::test]
 async fn requests_require_the_key() {
     let world = World::start().await;
     let stranger = Client::builder(&world.url).key("wrong").build().unwrap();
@@ -21,7 +31,6 @@ async fn requests_require_the_key() {
     let refused = request("/v2/").await;
     assert_eq!(refused.header(&WWW_AUTHENTICATE), "Basic realm=\"Flynn\"");
     assert!(refused.error().starts_with("401 UNAUTHORIZED: docker login needs"), "{refused:?}");
-    assert_eq!(request("/layer/0").await.status, StatusCode::UNAUTHORIZED);
     let scheme = axum::http::HeaderName::from_static("x-forwarded-proto");
     let plain = Request::get("/v2/").header(scheme, "http").unwrap();
     let refused = Reply::read(stranger.send_raw(plain).await.unwrap()).await;

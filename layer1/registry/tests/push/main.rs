@@ -6,7 +6,6 @@ mod collection;
 mod controller;
 mod errors;
 mod image;
-mod old_clients;
 mod ownership;
 mod pulls;
 mod pushes;

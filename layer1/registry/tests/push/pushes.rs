@@ -73,8 +73,6 @@ async fn an_unverified_layer_is_converted_again_and_keeps_its_file() {
         &corrupt[..],
         "old releases use it"
     );
-    let found = world.send(axum::http::Method::GET, &format!("/layer/{tar}"), "").await;
-    assert_eq!(found.json(), *layer);
     world.stop().await;
 }
 

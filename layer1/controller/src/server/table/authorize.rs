@@ -12,7 +12,7 @@ use crate::request::Decoding;
 pub(super) fn rows() -> Vec<Row> {
     vec![
         post("/authorize", Authenticated, Unaudited, Cheap, authorize::post, "Check that a push or pull is allowed")
-            .note("`login` needs no role, `add-resource` needs admin, and `legacy-push` needs cluster-admin.")
+            .note("`login` needs no role, and `add-resource` needs admin.")
             .checks(Role::Deployer, "`app`")
             .takes::<api::AuthorizeRequest>()
             .extension(Decoding::IgnoreNulls)

@@ -555,7 +555,6 @@ fn cluster() -> Vec<Case> {
         case("POST /authorize", Deployer).body(r#"{"action": "pull", "app": "$app"}"#),
         case("POST /authorize", Deployer).body(r#"{"action": "push", "app": "$app"}"#),
         case("POST /authorize", Admin).body(r#"{"action": "add-resource", "app": "$app"}"#),
-        case("POST /authorize", ClusterAdmin).body(r#"{"action": "legacy-push"}"#),
         case("GET /audit?app=$app", Admin),
         case("GET /audit?count=1000", Admin),
         case("GET /audit/verify", ClusterAdmin),
