@@ -45,7 +45,7 @@ pub(crate) fn connect_as(cluster: &Cluster, author: Option<&str>) -> Result<Cont
     Ok(Controller::from_http(http.with_server_check(check)))
 }
 
-/// Like [`connect`], but accepts an older cluster. It is for setting up the config file, which the cluster's own client
+/// Like `connect`, but accepts an older cluster. It is for setting up the config file, which the cluster's own client
 /// uses too, and for the cluster's own jobs, which run during its update.
 pub fn connect_to_any_version(cluster: &Cluster) -> Result<Controller, Error> {
     client_of(cluster, &cluster.controller_url, None).map(Controller::from_http)

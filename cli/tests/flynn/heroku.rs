@@ -109,7 +109,7 @@ async fn each_form_in_the_guide_suggests_the_command_in_its_row() {
         let cells: Vec<&str> = row.split('`').collect();
         let (heroku, ours) = (&cells[1]["heroku ".len()..], &cells[3]["flynn ".len()..]);
         // Some of Heroku's words are accepted, so that the command needs a cluster.
-        if heroku != ours && user.flynn(heroku).await.err != "no clusters configured\n" {
+        if heroku != ours && user.flynn(heroku).await.err != "error: no clusters configured\n" {
             let suggestion = suggestion(&user, heroku).await;
             assert!(fits(&suggestion, ours), "{heroku}: {suggestion} is not {ours}");
         }
