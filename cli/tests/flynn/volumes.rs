@@ -107,6 +107,20 @@ async fn a_rollback_gives_no_empty_volume_in_place_of_a_removed_one() {
 }
 
 #[tokio::test]
+async fn a_rollback_keeps_a_volume_that_was_added_since() {
+    let demo = Demo::start().await;
+    demo.succeeds("-a demo volume add web:/data").await;
+    demo.succeeds("-a demo env set LATER=1").await;
+    let mounted = declared(&demo).await;
+
+    demo.succeeds(&format!("-a demo release rollback -y {}", demo.first)).await;
+
+    assert_eq!(mounted[0]["path"], "/data");
+    assert_eq!(declared(&demo).await, mounted);
+    assert_eq!(demo.release("demo").await["env"].get("LATER"), None);
+}
+
+#[tokio::test]
 async fn a_volume_stays_when_the_release_without_it_fails() {
     let demo = with_volume().await;
     demo.succeeds("-a demo scale web=1").await;

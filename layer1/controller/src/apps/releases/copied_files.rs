@@ -38,6 +38,10 @@ fn by_volume(release: &Release) -> BTreeMap<(&str, &str), Copies> {
     volumes
 }
 
+pub(super) fn has_copies(release: &Release, volume: &VolumeReq) -> bool {
+    by_volume(release).contains_key(&(volume.app.as_str(), volume.name.as_str()))
+}
+
 /// Refuses a rollback that would delete files from a volume. They may be data that only the volume has.
 pub(super) fn check_rollback(current: &Release, target: &Release) -> Result<()> {
     let before = by_volume(current);

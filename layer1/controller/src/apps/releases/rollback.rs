@@ -1,5 +1,6 @@
 //! Rollbacks. A database's credentials belong to its attachment and not to a release, so a rollback keeps the current
-//! ones. If that changes the earlier release, a new release is deployed in its place.
+//! ones. It also keeps the volumes that were added since. If that changes the earlier release, a new release is deployed
+//! in its place.
 //!
 //! Clients roll back by deploying an earlier release, so this is a step of `POST /apps/A/deploy`. The worker's rollback
 //! of a failed deployment and `PUT /apps/A/release`, which restores use, take releases as they are.
@@ -7,7 +8,7 @@
 pub(crate) mod preview;
 
 use controller_api::write_only::Values;
-use controller_api::{App, Release, Rollback, managed_variables};
+use controller_api::{App, Release, Rollback, VolumeReq, managed_variables};
 use kit_http::ApiError;
 use kit_ids::AppId;
 use kit_pg::GenericClient;
@@ -26,7 +27,7 @@ pub(crate) struct Plan {
     /// Empty if the app has no release.
     current: Release,
     target: Release,
-    /// The target, with the current variables of the app's databases if this is a rollback.
+    /// The target, with the current variables of the app's databases and its later volumes if this is a rollback.
     release: Release,
     /// The write-only values of `release` that get other credentials.
     values: Values,
@@ -52,6 +53,7 @@ impl Plan {
             super::copied_files::check_rollback(&current, &target)?;
             Box::pin(super::sqlite::check_rollback(db, app, &current, &target)).await?;
             Places { release, values, .. } = keep_databases(db, &id, &target, &current).await?;
+            keep_volumes(&mut release, &current);
             super::resolve_references(&mut release)?;
         }
         Ok(Self { current, target, release, values, is_rollback })
@@ -114,6 +116,27 @@ pub(crate) async fn keep_databases(
     switch::follow_in_rollback(&mut places, target, &now, &attached);
     places.values.retain(|id, value| stored.get(id) != Some(&*value));
     Ok(places)
+}
+
+/// Adds the writable volumes that only `current` mounts. Without them, the app would not find its files, and would write
+/// new ones to its temporary disk.
+fn keep_volumes(release: &mut Release, current: &Release) {
+    for (name, process) in &mut release.processes {
+        let Some(running) = current.processes.get(name) else { continue };
+        for volume in &running.volumes {
+            let is_same = |other: &VolumeReq| {
+                other.path == volume.path
+                    || (volume.is_shared() && other.name == volume.name && other.app == volume.app)
+            };
+            let stores_data = !volume.delete_on_stop && !volume.read_only;
+            // These depend on the links in the release's slug, or on its files.
+            let belongs_to_release = super::sqlite::is_automatic(volume)
+                || super::copied_files::has_copies(current, volume);
+            if stores_data && !belongs_to_release && !process.volumes.iter().any(is_same) {
+                process.volumes.push(volume.clone());
+            }
+        }
+    }
 }
 
 /// Checks only what the variables from `current` add: a deployer may return to a target that today's rules would refuse.

@@ -175,6 +175,11 @@ pub(super) async fn check_rollback(
     Err(consent::refusal(app, risk, "", &text))
 }
 
+/// Whether a push has added the volume for a database.
+pub(super) fn is_automatic(volume: &VolumeReq) -> bool {
+    volume.name.starts_with(NAME)
+}
+
 /// The slug or the image that a release's build has created.
 async fn last_artifact(db: &impl GenericClient, release: &Release) -> Result<Option<Artifact>> {
     let Some(id) = &release.id else { return Ok(None) };
