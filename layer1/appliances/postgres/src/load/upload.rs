@@ -38,6 +38,8 @@ const HIDES_TABLES: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE
      AND relpersistence <> 't' AND pg_catalog.pg_get_userbyid(relowner) = current_user \
      AND NOT (pg_catalog.has_table_privilege($1::name, oid, 'SELECT') \
      AND pg_catalog.has_schema_privilege($1::name, relnamespace, 'USAGE')))";
+const EXPOSED_TABLES: &str = "the dump has no privileges for the read-only login, which gets access to all restored \
+     tables, including hidden ones: repeat your REVOKE and GRANT statements after the restore";
 const REVOKE_INHERITED: &str = include_str!("inherited.sql");
 /// While a restore waits for a lock, the app's queries wait behind it.
 const SETUP: &str = "SET synchronous_commit = on; SET lock_timeout = '2min'";
@@ -165,7 +167,11 @@ impl Upload {
         }
         progress.check_omissions(self.session.report.omitted())?;
         if self.session.in_transaction {
-            self.commit(had_objects, hid_tables).await?;
+            if hid_tables && self.lacks_privileges_of_reader() {
+                progress.check_omissions(&[EXPOSED_TABLES.to_owned()])?;
+                self.session.report.note(EXPOSED_TABLES);
+            }
+            self.commit(had_objects).await?;
         }
         Ok(self.session.report.warnings)
     }
@@ -177,20 +183,20 @@ impl Upload {
             .map_err(|error| failure("cannot list the privileges", &error))
     }
 
-    async fn commit(&mut self, had_objects: bool, hid_tables: bool) -> Result<()> {
+    /// Whether the database has a read-only login that the dump does not mention.
+    fn lacks_privileges_of_reader(&self) -> bool {
+        self.roles.reader.as_ref().is_some_and(|reader| !self.reset_roles.contains(reader))
+    }
+
+    async fn commit(&mut self, had_objects: bool) -> Result<()> {
         // This also fails in an aborted transaction, whose COMMIT would pass for a success.
         let has_data =
             format!("pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL AND {HAS_OBJECTS}");
         if !self.is_true(&has_data).await? && had_objects {
             return Err(empty_dump("pg"));
         }
-        if self.roles.reader.as_ref().is_some_and(|reader| !self.reset_roles.contains(reader)) {
+        if self.lacks_privileges_of_reader() {
             self.execute(logins::CLOSE_FUNCTIONS).await?;
-            if hid_tables {
-                self.session.report.note(
-                    "the dump has no privileges for the read-only login: repeat your REVOKE and GRANT statements for the restored tables",
-                );
-            }
         }
         // A constraint that fails here is the dump's fault. After any other failure, the outcome is unknown.
         self.execute("SET CONSTRAINTS ALL IMMEDIATE").await?;

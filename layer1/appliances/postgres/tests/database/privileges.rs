@@ -124,6 +124,25 @@ async fn restores_forks_and_rotations_do_not_widen_access() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_complete_restore_does_not_expose_a_hidden_table() {
+    let mut server = Server::start().await;
+    server.provider = server.provider.clone().requiring_complete_restores();
+    let shop = server.create().await;
+    run(&shop, "CREATE TABLE cards (n int)").await;
+    let without_reader = server.dump(&shop).await;
+    let reader = server.login(&shop, LoginRequest::AddReadOnly).await.unwrap();
+    assert_eq!(server.restore(&shop, &without_reader, Clean).await.unwrap(), "");
+
+    run(&shop, &format!("REVOKE ALL ON cards FROM \"{}_read\"", shop.env["PGUSER"])).await;
+    for mode in [Merge, Clean] {
+        let error = server.restore(&shop, &without_reader, mode).await.unwrap_err();
+        assert!(error.contains("completely: the dump has no privileges"), "{mode:?}: {error}");
+        query(&reader, "TABLE cards").await.unwrap_err();
+    }
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn privileges_of_other_roles_are_reported_and_those_of_foreign_dumps_ignored() {
     let server = Server::start().await;
     let (shop, other) = (server.create().await, server.create().await);
