@@ -96,9 +96,7 @@ async fn steps(
     let layers = dependencies.finish(&build).await?;
     dependencies.record(&build)?;
     publish::slug(&build, known, layers, dates, &info, &findings).await?;
-    if config.reports_published {
-        output.published();
-    }
+    output.published();
     cache::save(&build, base, downloads).await
 }
 

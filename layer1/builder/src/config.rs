@@ -80,8 +80,6 @@ pub struct Config {
     pub layer_dates: Vec<String>,
     /// The ID of the job's image.
     pub build_image: String,
-    /// Whether to report that the artifact exists before the caches are saved.
-    pub reports_published: bool,
     /// The mounted runtimes that the platform has installed for all apps.
     pub shared_runtimes: Vec<slug::SharedRuntime<Layer>>,
     /// Set to install a runtime for all apps instead of building one app.
@@ -204,7 +202,6 @@ impl Config {
             mounted_layers: mounted.split_terminator(',').map(str::to_owned).collect(),
             layer_dates: dates.split_terminator(',').map(str::to_owned).collect(),
             build_image: get(slug::BUILD_IMAGE_VARIABLE).unwrap_or_default(),
-            reports_published: get(slug::REPORT_PUBLISHED_VARIABLE).is_some(),
             shared_runtimes: shared.transpose().map_err(ConfigError::Runtimes)?.unwrap_or_default(),
             install: install.transpose().map_err(ConfigError::Runtimes)?,
             extra_ca: get("BUILD_CA_BUNDLE"),

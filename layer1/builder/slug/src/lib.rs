@@ -55,9 +55,7 @@ pub const DEFAULTS_VARIABLE: &str = "FLYNN_DEFAULTS";
 pub const MOUNTED_LAYERS_VARIABLE: &str = "MOUNTED_RUNTIME_LAYERS";
 /// The variable of a build job with the ID of its image. Dependencies are not reused across images.
 pub const BUILD_IMAGE_VARIABLE: &str = "BUILD_IMAGE_ID";
-/// If a build job has this variable, it writes [`PUBLISHED`] to both output streams when only its caches remain to be saved.
-pub const REPORT_PUBLISHED_VARIABLE: &str = "REPORT_PUBLISHED";
-/// An escape sequence that terminals ignore.
+/// What a buildpack's build writes to both output streams when only its caches remain to be saved. Terminals ignore it.
 pub const PUBLISHED: &[u8] = b"\x1b]flynn-published\x07";
 
 /// A build job has this variable if its app is a preview.

@@ -287,7 +287,6 @@ fn env(
     set("BUILD_CACHE_URL", &format!("{}/{app}-cache.tgz", settings.blobstore_url()));
     set("CONTROLLER_KEY", &token(context, slug)?);
     if context.method == super::Method::Buildpack {
-        set(slug::REPORT_PUBLISHED_VARIABLE, "true");
         set(&format!("{BUILD_ENV}{}", slug::VOLUMES_VARIABLE), &volume_paths(context));
         let paths = context.target.release.as_ref().map(app_paths).unwrap_or_default();
         if !paths.is_empty() {
