@@ -139,7 +139,8 @@ impl Fixture {
         let output = Output::new(out.clone(), err.clone());
         let result = builder::build(&config, io::Cursor::new(source), &output).await;
         let mark = str::from_utf8(slug::PUBLISHED).unwrap();
-        let plain = |captured: &Captured| captured.text().replace("\u{1b}[1G", "").replace(mark, "");
+        let plain =
+            |captured: &Captured| captured.text().replace("\u{1b}[1G", "").replace(mark, "");
         let cause = result.as_ref().err().map(|error| output.failure(error)).unwrap_or_default();
         BuildRun { result, cause, out: plain(&out), err: plain(&err) }
     }

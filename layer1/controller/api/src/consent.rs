@@ -117,11 +117,6 @@ impl ConsentRequired {
         Failure { consent: Some(self.clone()), ..failure }
     }
 
-    /// Whether a message quotes a refusal that asks for exactly this consent.
-    pub fn is_asked_by(&self, message: &str) -> bool {
-        message.contains(&self.to_string())
-    }
-
     fn after(&self, text: &str) -> String {
         format!("{}. {self}", text.trim_end().trim_end_matches('.'))
     }

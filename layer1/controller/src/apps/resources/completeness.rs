@@ -91,6 +91,11 @@ impl Completeness {
         self.preparation.is_empty().then(|| self.required.clone())
     }
 
+    /// The same, if `error` is the provider's refusal.
+    pub(crate) fn consent_for(&self, error: &ClientError) -> Option<ConsentRequired> {
+        self.consent().filter(|_| error.api().and_then(ApiError::reason) == Some(REASON_INCOMPLETE))
+    }
+
     /// The client for the load.
     pub(crate) fn apply(&self, client: ProviderClient) -> ProviderClient {
         if self.is_required() { client.requiring_complete_restores() } else { client }

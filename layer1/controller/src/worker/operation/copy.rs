@@ -30,7 +30,6 @@ impl Run<'_> {
             None => None,
         };
         let completeness = Completeness::of_app(&client, &app).await?;
-        self.consent = completeness.consent();
         drop(client);
         let id = store::rows::text_of(target.id.as_ref()).unwrap_or_default();
         self.note(format!("Copying the data into resource {id}..."));
@@ -74,8 +73,14 @@ impl Run<'_> {
             };
             Ok::<_, ClientError>([dumped, restore.finish(|_| {}).await?].concat())
         };
-        let failed = |error| CallError::new(provider, &completeness.explain(error));
-        self.call(async { copy.await.map_err(failed) }).await
+        let mut consent = None;
+        let failed = |error: ClientError| {
+            consent = completeness.consent_for(&error);
+            CallError::new(provider, &completeness.explain(error))
+        };
+        let copied = self.call(async { copy.await.map_err(failed) }).await;
+        self.consent = consent;
+        copied
     }
 
     /// Grows the target's server for the current size of the database, unless the restore may have begun.
@@ -134,6 +139,7 @@ impl Run<'_> {
                 Ok(DatabaseRestore { error: None, warnings, omitted, .. }) => {
                     return match require_complete(&omitted) {
                         Err(incomplete) if completeness.is_required() => {
+                            self.consent = completeness.consent();
                             Err(Failure::Final(completeness.refusal(&incomplete).message))
                         }
                         Ok(()) | Err(_) => Ok(warnings),

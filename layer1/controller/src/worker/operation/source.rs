@@ -79,7 +79,6 @@ impl Run<'_> {
     async fn copy_source(&mut self) -> Step {
         let app = self.target_app().await?;
         let completeness = Completeness::of_app(&self.worker.client().await?, &app).await?;
-        self.consent = completeness.consent();
         if self.finish_if_copied().await? {
             return self.use_up_consents(&completeness).await;
         }
@@ -87,13 +86,17 @@ impl Run<'_> {
             SourceCopy { source: self.source().await?, key: self.operation.report.id.to_string() };
         let (provider, _, Endpoint { client, resource }) = self.destination().await?;
         let client = completeness.apply(client);
-        let failed = |error| failure(&provider, &completeness.explain(error));
+        let failed = |consent: &mut Option<ConsentRequired>, error: ClientError| {
+            *consent = completeness.consent_for(&error);
+            failure(&provider, &completeness.explain(error))
+        };
         // It fails if another worker has taken over.
         self.save(Next::Continue).await?;
-        let mut transfer = client.copy_source(&resource, &request).await.map_err(failed)?;
+        let transfer = client.copy_source(&resource, &request).await;
+        let mut transfer = transfer.map_err(|error| failed(&mut self.consent, error))?;
         let mut phase = String::new();
         let warnings = loop {
-            match transfer.next_event().await.map_err(failed)? {
+            match transfer.next_event().await.map_err(|error| failed(&mut self.consent, error))? {
                 Event::Done { warnings } => break warnings,
                 Event::Progress(text) if text != phase => {
                     self.note(format!("{text}..."));

@@ -115,7 +115,6 @@ impl Run<'_> {
         let new = resource.provisioned();
         let database = &self.operation.progress.plan.databases[index];
         let completeness = self.completeness(&self.worker.client().await?, database).await?;
-        self.consent = completeness.consent();
         let client = completeness.apply(dumps::client(self.worker, provider).await?);
         let Dump { content, bytes, size, role_settings } = self.open_dump(index).await?;
         let settings = settings_step(role_settings);
@@ -156,6 +155,7 @@ impl Run<'_> {
             self.save(Next::Continue).await?;
         }
         let warnings = warnings.map_err(|error: ClientError| {
+            self.consent = completeness.consent_for(&error);
             let is_server_error = error.api().is_some_and(|it| it.status().is_server_error());
             provider_failure(
                 CallError::new(provider, &completeness.explain(error)),

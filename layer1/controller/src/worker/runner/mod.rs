@@ -49,7 +49,7 @@ pub(super) struct Run<'a, O: Operation> {
     pub(super) canceled_by: Option<String>,
     /// What the step is changing. If the step fails, the stage's undo still sees it.
     pub(super) subject: String,
-    /// The consent without which the step may be refused. It is reported if the failure asks for it.
+    /// The consent for lack of which the step was refused. The step sets it only together with that failure.
     pub(super) consent: Option<ConsentRequired>,
     claim: &'a Claim,
     id: &'a OperationId,
@@ -174,7 +174,7 @@ impl<'a, O: Operation> Run<'a, O> {
         if cancel == Cancel::TooLate {
             self.fail_cancellation();
         }
-        if let Some(consent) = self.consent.take_if(|consent| consent.is_asked_by(&cause)) {
+        if let Some(consent) = self.consent.take() {
             self.operation.require(consent);
         }
         let next = undo(self, &truncated(&cause));
