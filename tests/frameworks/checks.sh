@@ -108,3 +108,9 @@ expect_guide_web_command() {
     curl -fsS -o /dev/null --noproxy "*" --max-time 60 --retry 90 --retry-delay 1 --retry-connrefused "http://$(hostname -i):8080$1"' \
     "$command" "${2:-/}" || fail "the manual's web command does not serve the app: $command"
 }
+
+# The server of a PHP app sees the address that the router has verified, whatever the visitor claims.
+expect_visitor_address() {
+  request /visitor.php --header 'X-Real-IP: 192.0.2.1' --header 'X-Forwarded-For: 192.0.2.1'
+  expect_response /visitor.php '1 address'
+}

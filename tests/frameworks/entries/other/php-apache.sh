@@ -1,6 +1,6 @@
 generate() {
   new_php_project
-  echo 'Options -Indexes' >public/.htaccess
+  printf '%s\n' 'Options -Indexes' '<Files visitor.php>' 'Require expr "%{REMOTE_ADDR} == %{HTTP:X-Forwarded-For}"' '</Files>' >public/.htaccess
 }
 
 download_path=/download.php
@@ -9,4 +9,5 @@ upload_options=(--form /form.php)
 check() {
   expect_text / 'Hello from PHP'
   expect_process apache2
+  expect_visitor_address
 }

@@ -6,4 +6,5 @@ upload_options=(--form /form.php)
 check() {
   expect_text / 'Hello from PHP'
   expect_process nginx
+  expect_visitor_address
 }

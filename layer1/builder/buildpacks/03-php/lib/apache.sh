@@ -63,6 +63,10 @@ LimitRequestLine 65536
 LimitRequestFieldSize 65536
 LimitRequestFields 0
 LimitRequestBody 0
+RemoteIPHeader X-Real-IP
+RemoteIPInternalProxy ${router_networks[*]}
+# mod_remoteip removes the header, which the app may read.
+RequestHeader set X-Real-IP expr=%{REMOTE_ADDR}
 <Directory />
   AllowOverride None
   Require all denied

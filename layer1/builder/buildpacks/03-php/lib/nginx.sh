@@ -55,6 +55,8 @@ http {
   index index.php index.html index.htm;
   port_in_redirect off;
   absolute_redirect off;
+  real_ip_header X-Real-IP;
+  $(printf 'set_real_ip_from %s; ' "${router_networks[@]}")
   map \$http_x_forwarded_proto \$forwarded_https { default ''; https on; }
   map \$http_host \$requested_port { default ''; ~(?<port_suffix>:[0-9]+)\$ \$port_suffix; }
   upstream heroku-fcgi { server unix:$socket; }
