@@ -1,17 +1,21 @@
-//! Collects the risks that a build has found, which are published with the slug. Buildpacks append them to
-//! `$TMPDIR/findings`, one JSON object per line.
+//! Collects the risks that a build has found, which are published with a slug, or reported to gitreceive for an image.
+//! Buildpacks append them to `$TMPDIR/findings`, one JSON object per line.
 
 use std::fs;
 use std::io::{self, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use controller_api::{BuildFinding, Risk};
 use rustix::fs::{Mode, OFlags};
 use slug::SlugInfo;
 
-use crate::access_settings;
+use crate::buildpack::check_status;
+use crate::context::Build;
+use crate::environment::Variables;
 use crate::error::BuildError;
 use crate::layout::Layout;
+use crate::process::Program;
+use crate::{access_settings, memory};
 
 const FILE: &str = "findings";
 /// In bytes. A longer file is cut off, and is therefore invalid.
@@ -30,6 +34,39 @@ pub(crate) fn collect(
     let setting = access_settings::find(layout, info, static_roots);
     findings.extend(setting.map(|setting| BuildFinding::new(Risk::PublicSite, setting)));
     Ok(findings)
+}
+
+/// Does for an app with a custom buildpack what the built-in ones do themselves.
+pub(crate) async fn check_custom_build(build: &Build<'_>) -> Result<(), BuildError> {
+    let layout = build.layout;
+    let script = build.config.directories.buildpacks.join("lib/check-custom-build");
+    let argv: [&Path; 3] = [&script, &layout.app, &layout.env];
+    let program = Program::new(argv, &layout.home, build.env.clone()).user(layout.user);
+    run_check(build, &program).await
+}
+
+/// The SQLite databases of the sources in `context`, from which a Dockerfile builds an image.
+pub(crate) async fn for_image(
+    build: &Build<'_>,
+    dockerfile: &Path,
+    context: &Path,
+) -> Result<Vec<BuildFinding>, BuildError> {
+    let layout = build.layout;
+    let script = build.config.directories.buildpacks.join("lib/find_sqlite.py");
+    let [python, isolated, image] = ["/usr/bin/python3", "-I", "--image"].map(Path::new);
+    let argv: [&Path; 6] = [python, isolated, &script, image, dockerfile, &layout.env];
+    // This runs as root, so the app's variables stay out of its environment.
+    let env = Variables::from([("TMPDIR".to_owned(), layout.tmp.clone().into())]);
+    run_check(build, &Program::new(argv, context, env)).await?;
+    read(layout).map_err(BuildError::io("cannot read the build's findings"))
+}
+
+async fn run_check(build: &Build<'_>, program: &Program) -> Result<(), BuildError> {
+    let step = "the check for SQLite databases";
+    build.stage.set(step);
+    let kills = memory::kills();
+    let status = program.run(&build.output).await.map_err(BuildError::io(step))?;
+    check_status(step.to_owned(), status, kills)
 }
 
 fn read(layout: &Layout) -> io::Result<Vec<BuildFinding>> {

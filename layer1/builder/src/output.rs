@@ -96,6 +96,13 @@ impl Output {
         write(&self.err, slug::PUBLISHED);
     }
 
+    /// Gives gitreceive the findings of an image, whose artifact the registry creates.
+    pub(crate) fn findings(&self, findings: &[controller_api::BuildFinding]) {
+        if !findings.is_empty() {
+            write(&self.err, controller_api::BuildFinding::to_report(findings).as_bytes());
+        }
+    }
+
     /// Forwards a tool's stderr unchanged.
     pub(crate) fn error_bytes(&self, bytes: &[u8]) {
         write(&self.err, bytes);

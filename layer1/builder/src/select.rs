@@ -122,6 +122,9 @@ async fn compile_one(
 ) -> Result<Compiled, BuildError> {
     build.output.title(&format!("{name} app detected"));
     buildpack.compile(build, exports).await?;
+    if !is_built_in(build, buildpack) {
+        crate::findings::check_custom_build(build).await?;
+    }
     Ok(Compiled { release: buildpack.release(build).await?, name })
 }
 
@@ -136,6 +139,7 @@ async fn compile_list(build: &Build<'_>, list: &str) -> Result<Compiled, BuildEr
     let mut exports = Vec::new();
     let mut last = None;
     let mut has_libraries = false;
+    let mut has_custom = false;
     for line in lines {
         let buildpack = match find_built_in(build, &as_built_in(build, line))? {
             Some(buildpack) => buildpack,
@@ -154,7 +158,11 @@ async fn compile_list(build: &Build<'_>, list: &str) -> Result<Compiled, BuildEr
         build.output.note(&format!("=====> Detected Framework: {name}"));
         buildpack.compile(build, &exports).await?;
         exports.extend(buildpack.export());
+        has_custom |= !is_built_in(build, &buildpack);
         last = Some(buildpack);
+    }
+    if has_custom {
+        crate::findings::check_custom_build(build).await?;
     }
     let release = match &last {
         Some(buildpack) => buildpack.release(build).await?,

@@ -1,7 +1,12 @@
 """Reports the SQLite databases that the app in the working directory uses in production.
 
-Usage: find_sqlite.py TOP [EVIDENCE [PATH]]. TOP is the slug's root, and the app's variables are in the environment.
-Django's settings are code, so the Python buildpack evaluates them and passes each path, or none if it cannot.
+Usage: find_sqlite.py TOP [OPTION], where TOP is the slug's root, and the app's variables are in the environment.
+
+    EVIDENCE PATH    reports this database. Django's settings are code, so the Python buildpack evaluates them
+    --django         reports only what the text of Django's settings suggests, if they cannot be evaluated
+    --custom         for a custom buildpack, which neither evaluates settings nor points Laravel to its server
+
+Usage: find_sqlite.py --image DOCKERFILE ENV, where the directory ENV has a file for each of the app's variables.
 
 Each database becomes a finding in $TMPDIR/findings. If a job can link it to the volume, it is also printed for
 keep_sqlite.py. A wrong path would lose data, so a path that is not certain is reported as unknown.
@@ -10,6 +15,7 @@ keep_sqlite.py. A wrong path would lose data, so a path that is not certain is r
 import json
 import os
 import re
+import shlex
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -40,6 +46,10 @@ SKIPPED = re.compile(
     r"\..*|(.*[._-])?(tests?|spec|dev|development|local)([._-].*)?|conftest\.py|e2e|docs?|examples?|scripts|"
     r"node_modules|vendor|venv|site-packages|public|static"
 )
+# The generated Dockerfile of Rails has nothing in this directory, so a volume there hides no file.
+RAILS_STORAGE = "/rails/storage"
+# Stands for the working directory of an image whose Dockerfile does not name it.
+UNKNOWN_DIRECTORY = "/unknown-workdir"
 MAX_FILES = 5000
 MAX_DATABASES = 16
 MAX_PATHS = 8
@@ -98,22 +108,29 @@ def first_argument(arguments: str, source: str) -> str | None:
     return literal[1] if literal else None
 
 
-def has_server() -> bool:
+def has_server(environment: dict[str, str]) -> bool:
     """With a database server, SQLite in the settings is the fallback for development. The controller has the same rule."""
-    return any(SERVER_URL.match(value) or name in SERVER_VARIABLES for name, value in os.environ.items())
+    return any(SERVER_URL.match(value) or name in SERVER_VARIABLES for name, value in environment.items())
 
 
 class Project:
-    def __init__(self, top: str) -> None:
+    def __init__(self, top: str, directory: str, environment: dict[str, str], is_built_in: bool) -> None:
+        """Jobs have the app in `directory`. `is_built_in` says whether a built-in buildpack builds it."""
         self.top = top
+        self.directory = directory
+        self.environment = environment
+        self.is_built_in = is_built_in
         self.sources = read_sources()
         self.is_django = any("django" in read(path).lower() for path in (Path("manage.py"), *Path().glob("*/manage.py")))
-        self.has_server = has_server()
+        self.has_server = has_server(environment)
         dotenv = read(".env") + "\n" + read(".env.production")
-        self.variables = dict(re.findall(r"""(?m)^(?:export +)?(\w+) *= *["']?([^"'\s]*)""", dotenv)) | dict(os.environ)
+        self.variables = dict(re.findall(r"""(?m)^(?:export +)?(\w+) *= *["']?([^"'\s]*)""", dotenv)) | environment
         schemas = (path for path, text in self.sources.items() if re.search(r'(?m)^\s*provider\s*=\s*"sqlite"', text))
         schemas = (path for path in schemas if path.suffix == ".prisma")
         self.prisma_schema = min(schemas, key=lambda path: len(path.parts), default=None)
+
+    def absolute(self, path: str | Path) -> str:
+        return os.path.normpath(Path(self.directory, path))
 
     def changes_directory(self) -> bool:
         commands = read("Procfile") + str(re.findall(r'"start(?::prod)?" *:.*', read("package.json")))
@@ -132,7 +149,7 @@ class Project:
         """`location` is a path or a URL. A database that is in memory or read-only is left out."""
         if location and (NOT_WRITTEN.search(location) or re.fullmatch(rf"{SQLITE_URL}/*", location)):
             return
-        path = (location or "").partition("?")[0].replace("%kernel.project_dir%", os.getcwd())
+        path = (location or "").partition("?")[0].replace("%kernel.project_dir%", self.directory)
         # For SQLAlchemy, Django and Doctrine, the third slash is not part of the path.
         manifests = ("requirements.txt", "pyproject.toml", "Pipfile", "composer.json")
         slashes = "///?" if any(map(os.path.exists, manifests)) else "//"
@@ -140,12 +157,12 @@ class Project:
         if not re.fullmatch(r"[\w./ -]{1,200}", path) or (not os.path.isabs(path) and self.changes_directory()):
             yield Database(evidence)
             return
-        paths = [os.path.abspath(directory / path) for directory in (self.url_directories() if is_url else [Path()])]
+        paths = [self.absolute(directory / path) for directory in (self.url_directories() if is_url else [Path()])]
         in_slug = [path for path in paths if Path(path).is_relative_to(self.top)]
         yield Database(evidence, tuple(dict.fromkeys(in_slug or paths[:1]))[:MAX_PATHS])
 
     def in_variables(self) -> Iterator[Database]:
-        for name, value in sorted((dict(os.environ) if self.has_server else self.variables).items()):
+        for name, value in sorted((self.environment if self.has_server else self.variables).items()):
             is_file = DATABASE_VARIABLE.fullmatch(name) and re.fullmatch(r"file:.+|[^:]+\.(db|sqlite3?)", value)
             if (is_file or re.match(SQLITE_URL, value)) and "TEST" not in name.split("_"):
                 yield from self.locate(f"the variable {name}", value)
@@ -161,7 +178,7 @@ class Project:
         name = re.search(rf"filename: *app\.tmpPath\({LITERAL}\)", settings)
         if name and (not self.has_server or re.search(r"connection: *.sqlite", settings)):
             # The server runs in the build's output, and a command may run in the sources.
-            yield Database("config/database.ts", tuple(os.path.abspath(f"{root}/tmp/{name[1]}") for root in ("build", ".")))
+            yield Database("config/database.ts", tuple(self.absolute(f"{root}/tmp/{name[1]}") for root in ("build", ".")))
 
     def in_strapi(self) -> Iterator[Database]:
         for file in ("config/database.ts", "config/database.js"):
@@ -179,7 +196,7 @@ class Project:
             text = block + "".join(section for section in sections if any(f"&{anchor}" in section for anchor in anchors))
             settings = dict(reversed(re.findall(r"""(?m)^ +(\w+): *["']?(.*?)["']? *(?: #.*)?$""", text)))
             variables = {f"{name.upper()}_DATABASE_URL", "DATABASE_URL" if name == "primary" else ""}
-            has_url = variables & set(os.environ) or ("url" in settings and self.has_server)
+            has_url = variables & set(self.environment) or ("url" in settings and self.has_server)
             if settings.get("adapter") == "sqlite3" and not has_url:
                 yield from self.locate("config/database.yml", settings.get("database"))
 
@@ -189,8 +206,16 @@ class Project:
             return
         file = self.variables.get("DB_DATABASE", "database/database.sqlite")
         # Otherwise laravel-profile.sh points the app to its server.
-        if not self.has_server or "DB_CONNECTION" in self.variables or os.path.lexists(file):
+        if not (self.has_server and self.is_built_in) or "DB_CONNECTION" in self.variables or os.path.lexists(file):
             yield from self.locate("config/database.php", file)
+
+    def in_django(self) -> Iterator[Database]:
+        """A URL in DATABASE_URL is taken to replace the settings. `in_variables` reports it."""
+        if self.has_server or re.match(SQLITE_URL, self.variables.get("DATABASE_URL", "")):
+            return
+        pattern = r"db\.backends\.sqlite3" + (r"|sqlite:///(?!:memory:)" if self.is_django else "")
+        if any(path.suffix == ".py" and re.search(pattern, text) for path, text in self.sources.items()):
+            yield Database("SQLite in the settings of Django")
 
     def drivers(self) -> Iterator[str]:
         """The direct production dependencies. Python has a driver anyway, and its lists include indirect ones."""
@@ -231,6 +256,8 @@ class Project:
     def databases(self) -> list[Database]:
         finders = (self.in_variables, self.in_prisma, self.in_adonis, self.in_strapi, self.in_rails, self.in_laravel)
         configured = [database for find in finders for database in find()]
+        if not self.is_built_in:
+            configured += self.in_django()
         driver = next(self.drivers(), None)
         calls = list(self.calls(driver is not None))
         if configured or self.has_server:
@@ -253,19 +280,67 @@ def report(database: Database, top: str) -> None:
         volume = VOLUME
     elif paths and not paths[0].is_relative_to("/dev") and not any(paths[0].parent.glob("*")):
         volume = str(paths[0].parent)
-    evidence = "".join(filter(str.isprintable, database.evidence))[:150]
+    write_finding(database.evidence, paths, volume)
+
+
+def write_finding(evidence: str, paths: list[Path], volume: str | None) -> None:
+    evidence = "".join(filter(str.isprintable, evidence))[:150]
     finding = {"risk": "temporary-sqlite", "evidence": evidence, "paths": list(map(str, paths)), "volume": volume}
     with open(Path(os.environ["TMPDIR"], "findings"), "a") as findings:
         print(json.dumps(finding), file=findings)
 
 
+def distinct(databases: list[Database]) -> list[Database]:
+    found = list({database.paths: database for database in reversed(databases)}.values())[::-1]
+    return found if len(found) <= MAX_DATABASES else [Database(found[0].evidence)]
+
+
+def read_dockerfile(name: str) -> tuple[str, dict[str, str]]:
+    """The working directory and the variables of the last stage, including those of the stages that it is based on."""
+    stages: dict[str, tuple[str, dict[str, str]]] = {}
+    stage = ""
+    directory = UNKNOWN_DIRECTORY
+    variables: dict[str, str] = {}
+    for line in re.sub(r"\\[ \t]*\n", " ", re.sub(r"(?m)^[ \t]*#.*\n?", "", read(name))).splitlines():
+        try:
+            instruction, *words = shlex.split(line)
+        except ValueError:
+            continue
+        words = [word for word in words if not word.startswith("--")]
+        if instruction.upper() == "FROM" and words:
+            stages[stage] = (directory, variables)
+            directory, variables = stages.get(words[0].lower(), (UNKNOWN_DIRECTORY, {}))
+            stage = words[2].lower() if len(words) > 2 else ""
+        elif instruction.upper() == "WORKDIR" and words:
+            directory = UNKNOWN_DIRECTORY if "$" in words[0] else os.path.normpath(Path(directory, words[0]))
+        elif instruction.upper() == "ENV" and words:
+            assignments = words if "=" in words[0] else [f"{words[0]}={' '.join(words[1:])}"]
+            variables = variables | dict(word.partition("=")[::2] for word in assignments)
+    return directory, variables
+
+
+def report_image(dockerfile: str, variables: Path) -> None:
+    """An image has no profile that could create links, and a volume could hide its files, so the app must add one."""
+    directory, environment = read_dockerfile(dockerfile)
+    environment |= {file.name: read(file) for file in variables.iterdir()}
+    for database in distinct(Project("/", directory, environment, is_built_in=False).databases()):
+        paths = [Path(path) for path in database.paths if not Path(path).is_relative_to(UNKNOWN_DIRECTORY)]
+        is_generated = directory == "/rails" and paths and paths[0].is_relative_to(RAILS_STORAGE)
+        write_finding(database.evidence, paths, RAILS_STORAGE if is_generated else None)
+
+
 def main() -> None:
-    top = os.path.realpath(sys.argv[1])
-    if len(sys.argv) == 3 and has_server():
+    if sys.argv[1] == "--image":
+        report_image(sys.argv[2], Path(sys.argv[3]))
         return
-    databases = [Database(sys.argv[2], tuple(sys.argv[3:]))] if len(sys.argv) > 2 else Project(top).databases()
-    distinct = list({database.paths: database for database in reversed(databases)}.values())[::-1]
-    for database in distinct if len(distinct) <= MAX_DATABASES else [Database(distinct[0].evidence)]:
+    top = os.path.realpath(sys.argv[1])
+    options = sys.argv[2:]
+    if len(options) == 2:
+        databases = [Database(options[0], (options[1],))]
+    else:
+        project = Project(top, os.getcwd(), dict(os.environ), is_built_in=options != ["--custom"])
+        databases = list(project.in_django()) if options == ["--django"] else project.databases()
+    for database in distinct(databases):
         report(database, top)
 
 

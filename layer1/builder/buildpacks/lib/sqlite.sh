@@ -7,8 +7,8 @@ check_sqlite() {
   report_sqlite
 }
 
-# Usage: report_sqlite [EVIDENCE [PATH]]. Without arguments, it looks for databases in the sources.
-# shellcheck disable=SC2120 # the Python buildpack passes arguments
+# Usage: report_sqlite [ARGUMENT…], with the arguments that find_sqlite.py takes after TOP.
+# shellcheck disable=SC2120 # other files pass arguments
 report_sqlite() {
   local links directory=$top/.flynn/sqlite
   links=$(/usr/bin/python3 -I "$packs/lib/find_sqlite.py" "$top" "$@") || fail 'cannot check whether the app uses SQLite (see above)'
@@ -19,8 +19,7 @@ report_sqlite() {
   # An app that has accepted temporary data has no volume.
   cat >"$top/.profile.d/sqlite.sh" <<PROFILE
 if [ -d /var/lib/sqlite ]; then
-  export FLYNN_SQLITE_DIR=/var/lib/sqlite
-  LD_LIBRARY_PATH= /usr/bin/python3 -I ${directory@Q}/keep_sqlite.py "\$FLYNN_SQLITE_DIR" ${directory@Q}/links || exit
+  LD_LIBRARY_PATH= /usr/bin/python3 -I ${directory@Q}/keep_sqlite.py /var/lib/sqlite ${directory@Q}/links || exit
 fi
 PROFILE
 }

@@ -25,7 +25,7 @@ use crate::context::{Build, BuildStage};
 use crate::error::BuildError;
 use crate::layout::Layout;
 use crate::output::Output;
-use crate::source;
+use crate::{findings, source};
 use arguments::BuildArguments;
 use buildah::Buildah;
 use cache::Cache;
@@ -135,6 +135,8 @@ pub(crate) async fn build(
         contents: source::describe(&layout),
     })?;
     build.output.title(&format!("Building {}", dockerfile.path));
+    let context = BuildContext::find(&layout, &dockerfile.path)?;
+    let findings = findings::for_image(&build, &layout.app.join(file), &context.directory).await?;
     let mut cache = Cache::open(&build, &dockerfile.storage).await?;
     loop {
         let buildah = Buildah::new(&build, dockerfile)?;
@@ -149,7 +151,7 @@ pub(crate) async fn build(
             StorageHealth::Good => cache.keep().await,
             StorageHealth::Suspect | StorageHealth::Interrupted => {}
         }
-        return result;
+        return result.map(|()| output.findings(&findings));
     }
 }
 

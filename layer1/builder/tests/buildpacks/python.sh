@@ -140,26 +140,14 @@ test_all_django_processes_get_settings_for_production() {
   put manage.py ''
   put settings.py 'import os; os.environ.setdefault("DEBUG", "1")' 'DEBUG = True' 'ALLOWED_HOSTS = MIDDLEWARE = []' \
     'SECRET_KEY = os.environ.get("OWN_KEY", "django-insecure-a")' 'STATIC_URL = "static/"' \
-    'INSTALLED_APPS = ["django.contrib.staticfiles"]' 'NAMES = [os.path.abspath("db"), "new", "data/db", "link", ":memory:"]' \
-    'DATABASES = {name: {"ENGINE": "django.db.backends.sqlite3", "NAME": name} for name in NAMES}'
-  same "$(FLYNN_SQLITE_DIR=/data value 04-python 'kind=django; adjust_django_settings; echo "${FLYNN_SQLITE_DIR:-}"')" ''
+    'INSTALLED_APPS = ["django.contrib.staticfiles"]'
+  same "$(value 04-python 'kind=django; adjust_django_settings')" ''
 
   same "$(django_setting 's.DEBUG, s.ALLOWED_HOSTS, s.MIDDLEWARE')" "False ['*'] ['flynn_django_static.StaticFilesMiddleware']"
   same "$(django_setting 's.DEBUG, s.MIDDLEWARE' DEBUG=True)" 'True []'
   same "$(django_setting s.SECRET_KEY)" django-insecure-a
   same "$(django_setting s.SECRET_KEY DJANGO_SECRET_KEY=generated)" generated
   same "$(django_setting s.SECRET_KEY DJANGO_SECRET_KEY=generated OWN_KEY=django-insecure-b)" django-insecure-b
-
-  volume=$TMPDIR/volume
-  mkdir "$volume"
-  ln -s /data/db link
-  names='*(database["NAME"] for database in s.DATABASES.values())'
-  same "$(django_setting "$names")" "$app/db new data/db link :memory:"
-  for text in first second; do
-    put db "$text"
-    same "$(django_setting "$names" "FLYNN_SQLITE_DIR=$volume")" "$volume/db $volume/new data/db link :memory:"
-    same "$(ls -A "$volume") $(cat "$volume/db")" 'db first'
-  done
 }
 
 test_a_generated_django_key_is_reported() {
@@ -179,6 +167,9 @@ test_a_generated_django_key_is_reported() {
   echo 'ENGINE = "django.db.backends.sqlite3"' >>settings.py
   same "$(in_python "$risks")" temporary-sqlite
   same "$(DATABASE_URL=postgres://db/a in_python "$risks")" ''
+  # The link of another database does not keep this one.
+  put .flynn/sqlite/links '{}'
+  same "$(in_python "$risks")" temporary-sqlite
 }
 
 test_only_a_variable_turns_on_the_debugger_of_flask() {

@@ -129,6 +129,52 @@ test_sqlite_constants_are_found_beside_a_server_or_manage_py() {
   same "$(DATABASE_URL=postgres://db/a sqlite_findings)" ''
 }
 
+# Usage: located_findings COMMAND…. Prints the paths and the volume of each database that the command finds.
+located_findings() {
+  : >"$TMPDIR/findings"
+  mkdir -p "$TMPDIR/env"
+  "$@"
+  jq -r '"\(.paths | join(",")):\(.volume)"' "$TMPDIR/findings" | sed "s|$app/||g" | paste -sd ' '
+}
+
+test_sqlite_is_found_after_a_custom_buildpack() {
+  found() { located_findings "$packs/lib/check-custom-build" "$app" "$TMPDIR/env"; }
+  put "$TMPDIR/env/DATABASE_URL" file:a.db
+  same "$(found)" a.db:/var/lib/sqlite
+  contains "$(cat .profile.d/sqlite.sh)" keep_sqlite.py
+  rm "$TMPDIR/env/DATABASE_URL"
+  put shop/settings.py 'ENGINE = "django.db.backends.sqlite3"'
+  same "$(found)" :null
+  touch "$TMPDIR/sqlite-checked"
+  same "$(found)" :null
+  touch "$TMPDIR/django-checked"
+  same "$(found)" ''
+}
+
+test_sqlite_is_found_in_the_sources_of_an_image() {
+  while IFS='|' read -r want dockerfile file text; do
+    find . -mindepth 1 -delete
+    put Dockerfile "$(printf '%b' "$dockerfile")"
+    put "$file" "$(printf '%b' "$text")"
+    found=$(located_findings /usr/bin/python3 -I "$packs/lib/find_sqlite.py" --image Dockerfile "$TMPDIR/env")
+    same "$found|$dockerfile|$file" "$want|$dockerfile|$file"
+  done <<'CASES'
+|FROM a|app.py|print("a")
+/srv/data/a.db:null|FROM a AS base\nWORKDIR /srv\nFROM a\nWORKDIR /build\nFROM base|app.py|sqlite3.connect("data/a.db")
+:null|FROM a\nWORKDIR /build\nFROM a|app.py|sqlite3.connect("data/a.db")
+:null|FROM a\nWORKDIR $HOME|app.py|sqlite3.connect("data/a.db")
+:null|FROM a|package.json|{"dependencies": {"better-sqlite3": "1"}}
+/data/a.db:null|FROM a\nRUN echo it's\nENV A=b \\\n  DATABASE_URL="file:/data/a.db"|package.json|{"dependencies": {"sqlite3": "1"}}
+|FROM a\nENV DB_HOST db|package.json|{"dependencies": {"sqlite3": "1"}}
+:null|FROM a|shop/settings.py|ENGINE = "django.db.backends.sqlite3"
+/www/database/database.sqlite:null|FROM a\nWORKDIR /www\nENV DATABASE_URL=postgres://db/a|config/database.php|'default' => env('DB_CONNECTION', 'sqlite'),
+/rails/storage/a:/rails/storage|FROM a\nWORKDIR /rails|config/database.yml|production:\n  adapter: sqlite3\n  database: storage/a
+/other/storage/a:null|FROM a\nWORKDIR /other|config/database.yml|production:\n  adapter: sqlite3\n  database: storage/a
+CASES
+  printf postgres://db/a >"$TMPDIR/env/DATABASE_URL"
+  same "$(located_findings /usr/bin/python3 -I "$packs/lib/find_sqlite.py" --image Dockerfile "$TMPDIR/env")" ''
+}
+
 # Usage: sqlite_job SQL. Runs it in a new copy of the slug in $TMPDIR/slug, with the volume $TMPDIR/volume.
 sqlite_job() {
   find "$app" -mindepth 1 -delete

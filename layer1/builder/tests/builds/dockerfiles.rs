@@ -83,6 +83,25 @@ async fn an_image_is_built_with_its_arguments_and_pushed() {
     fixture.stop().await;
 }
 
+#[tokio::test]
+async fn the_sqlite_databases_of_an_image_are_reported() {
+    let mut fixture = Fixture::new().await;
+    fixture.built_in_buildpack("tool", &[("buildah", BUILDAH)]);
+    let dockerfile = format!("{DOCKERFILE}WORKDIR /srv\n");
+    let token = format!("{ENV_DIR}/API_TOKEN");
+    let source = tar(&[
+        ("docker/Dockerfile", &dockerfile),
+        (&token, "s3cret"),
+        ("app.py", "sqlite3.connect('notes.db')"),
+    ]);
+    let config = config(&mut fixture);
+    let done = fixture.build_with(config, source).await.ok();
+    let findings = controller_api::BuildFinding::from_report(&done.err);
+    assert_eq!(findings.len(), 1, "{}", done.err);
+    assert_eq!(findings[0].paths, ["/srv/notes.db"]);
+    fixture.stop().await;
+}
+
 /// The disk that a host gives to an app's builds. A real host also discards one that has no `keep` file.
 struct HostDisk(tempfile::TempDir);
 

@@ -42,7 +42,10 @@ impl Fixture {
         let dir = tempfile::tempdir().unwrap();
         // The build user must be able to traverse it.
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        fs::create_dir(dir.path().join("own")).unwrap();
+        let own = dir.path().join("own");
+        write_scripts(&own, &[("lib/check-custom-build", "")]);
+        let finder = include_str!("../../buildpacks/lib/find_sqlite.py");
+        fs::write(own.join("lib/find_sqlite.py"), finder).unwrap();
         let (fakes, tasks) = (Fakes::default(), Tasks::root("test"));
         let url = format!("http://{}", fakes.start(&tasks).await.addr());
         Self { dir, fakes, url, tasks, builds: 0, env: BTreeMap::new() }

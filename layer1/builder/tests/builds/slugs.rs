@@ -266,3 +266,18 @@ async fn findings_are_published_with_the_slug() {
     assert_eq!(published, json!([{"risk": "temporary-sqlite", "evidence": "app.py"}]));
     fixture.stop().await;
 }
+
+#[tokio::test]
+async fn only_builds_with_a_custom_buildpack_get_the_builders_check() {
+    let mut fixture = Fixture::with_compile("").await;
+    fixture
+        .built_in_buildpack("lib", &[("check-custom-build", "test -f $1/a && echo custom-check")]);
+    let custom = fixture.git_buildpack("custom", &[DETECT_ALL, ("bin/compile", "")]);
+    let list = format!("{custom}\ntest");
+    assert!(!fixture.build(&[("a", "1")]).await.ok().out.contains("custom-check"));
+    let done = fixture.build(&[("a", "1"), (".buildpacks", &list)]).await.ok();
+    assert!(done.out.contains("custom-check"), "{}", done.out);
+    fixture.set("BUILDPACK_URL", &custom);
+    assert!(fixture.build(&[("a", "1")]).await.ok().out.contains("custom-check"));
+    fixture.stop().await;
+}

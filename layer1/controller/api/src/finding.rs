@@ -9,6 +9,9 @@ use crate::{Artifact, Release, Risk};
 pub const META_FINDINGS: &str = "slugbuilder.findings";
 /// Metadata of releases: the same for an image that was built from a repository.
 pub const META_SOURCE_FINDINGS: &str = "git.findings";
+/// An escape sequence that terminals ignore encloses a report.
+const REPORT_START: &str = "\x1b]flynn-findings;";
+const REPORT_END: char = '\x07';
 
 /// One risk that a build has found.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +39,18 @@ impl BuildFinding {
             false => release.meta.get(META_SOURCE_FINDINGS),
         };
         text.map(|text| Self::parse_list(text)).unwrap_or_default()
+    }
+
+    /// The form in which the build job of an image writes them to standard error.
+    pub fn to_report(findings: &[Self]) -> String {
+        format!("{REPORT_START}{}{REPORT_END}", serde_json::json!(findings))
+    }
+
+    /// The last report in a build job's standard error.
+    pub fn from_report(stderr: &str) -> Vec<Self> {
+        let report =
+            stderr.rsplit_once(REPORT_START).and_then(|(_, rest)| rest.split_once(REPORT_END));
+        report.map(|(json, _)| Self::parse_list(json)).unwrap_or_default()
     }
 
     /// Parses the value of [`META_FINDINGS`].

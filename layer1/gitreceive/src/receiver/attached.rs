@@ -1,7 +1,7 @@
 //! The connection to a one-off job: what it prints is passed on, how it ended is known.
 
 use bytes::BytesMut;
-use controller_api::Failure;
+use controller_api::{BuildFinding, Failure};
 use host_api::frame::{ClientFrame, FrameError, ServerFrame, Stream};
 use kit_http::Upgraded;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
@@ -99,6 +99,11 @@ pub(super) enum Progress {
 impl Listener {
     pub(super) fn new(reader: ReadHalf<Upgraded>, is_build: bool) -> Self {
         Self { reader, is_build, buffer: BytesMut::new(), reason: None, tail: Tail::default() }
+    }
+
+    /// What the build of an image has reported at its end.
+    pub(super) fn findings(&self) -> Vec<BuildFinding> {
+        BuildFinding::from_report(&String::from_utf8_lossy(&self.tail.stderr))
     }
 
     pub(super) async fn until_exit(&mut self, terminal: &mut Terminal) -> Result<(), JobError> {

@@ -81,6 +81,14 @@ pub(crate) enum BuildError {
     Cancelled,
 }
 
+/// What a successful build job leaves besides its artifact.
+#[derive(Debug)]
+pub(super) struct Built {
+    pub(super) saving: Option<SavingCaches>,
+    /// Those of an image. A slug has its own.
+    pub(super) findings: Vec<controller_api::BuildFinding>,
+}
+
 /// A build job that has published its artifact and is saving its caches.
 #[derive(Debug)]
 pub(super) struct SavingCaches(Listener);
@@ -107,7 +115,7 @@ pub(super) async fn run(
     source: Source,
     terminal: &mut Terminal,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-) -> Result<Option<SavingCaches>, BuildError> {
+) -> Result<Built, BuildError> {
     for name in context.env().keys().filter(|name| !is_file_name(name)) {
         terminal
             .print_line(&format!(
@@ -163,8 +171,10 @@ pub(super) async fn run(
                 // The connection may be gone, and the job with it.
                 drop(timeout(GRACE, send(&mut writer, &ClientFrame::Signal(TERM))).await);
             }
-            outcome
-                .map(|progress| (progress == Progress::Published).then_some(SavingCaches(listener)))
+            outcome.map(|progress| Built {
+                findings: listener.findings(),
+                saving: (progress == Progress::Published).then_some(SavingCaches(listener)),
+            })
         }
         Err(error) => Err(error),
     };

@@ -52,7 +52,7 @@ use crate::terminal::Terminal;
 use crate::updates::Update;
 use access::Access;
 use attached::JobError;
-use build::{BuildError, SavingCaches};
+use build::{BuildError, Built};
 use image_files::ImageFiles;
 use method::Method;
 
@@ -284,10 +284,14 @@ async fn stages(
         };
     }
     let preparing = prepare(settings, access, (order, target), &source, terminal);
-    let context = unless(shutdown.as_mut(), preparing).await?;
-    let (slug, saving) = build_checked(&context, source, terminal, shutdown.as_mut()).await?;
+    let mut context = unless(shutdown.as_mut(), preparing).await?;
+    let (slug, built) = build_checked(&context, source, terminal, shutdown.as_mut()).await?;
+    if !built.findings.is_empty() {
+        let findings = serde_json::json!(built.findings).to_string();
+        context.order.meta.insert(controller_api::META_SOURCE_FINDINGS.to_owned(), findings);
+    }
     let deployed = rollout::run(&context, &slug, push, terminal, shutdown.as_mut()).await;
-    if let Some(saving) = saving {
+    if let Some(saving) = built.saving {
         if !matches!(deployed, Err(ReceiveError::Cancelled)) {
             // `shutdown` may have completed during a postdeploy script.
             tokio::select! {
@@ -307,18 +311,18 @@ async fn build_checked(
     source: Source,
     terminal: &mut Terminal,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
-) -> Result<(ArtifactId, Option<SavingCaches>), ReceiveError> {
+) -> Result<(ArtifactId, Built), ReceiveError> {
     let slug = ArtifactId::random();
     let built = build::run(context, &slug, source, terminal, shutdown.as_mut()).await;
     terminal.end_line().await;
     let checked = match built {
-        Ok(saving) => unless(shutdown, token::check_layers(context, &slug)).await.map(|()| saving),
+        Ok(built) => unless(shutdown, token::check_layers(context, &slug)).await.map(|()| built),
         Err(error) => Err(failure::from_build(error)),
     };
-    if !matches!(checked, Ok(Some(_))) {
+    if !matches!(checked, Ok(Built { saving: Some(_), .. })) {
         token::revoke(context, &slug).await;
     }
-    checked.map(|saving| (slug, saving))
+    checked.map(|built| (slug, built))
 }
 
 /// Completes when this process is asked to end, or its requester loses access.

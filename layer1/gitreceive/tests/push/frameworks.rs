@@ -1,5 +1,6 @@
 //! The secrets and databases of Rails and Laravel apps.
 
+use controller_api::{BuildFinding, Risk};
 use serde_json::{Value, json};
 
 use crate::controller::{DOCKERBUILDER, RUNNER};
@@ -146,19 +147,20 @@ async fn the_missing_databases_of_rails_are_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sqlite_in_the_image_of_rails_is_reported() {
+async fn the_findings_of_an_image_belong_to_its_release() {
     let world = World::start_with(&[("DOCKERBUILDER_IMAGE_ID", DOCKERBUILDER)], |_| {}).await;
     let work = world.repository("work").await;
-    let databases = "default: &default\n  adapter: sqlite3\n\
-        production:\n  primary:\n    <<: *default\n    database: storage/production.sqlite3";
-    for (directory, volume) in [("/rails", json!("/rails/storage")), ("/other", Value::Null)] {
-        let dockerfile = format!("FROM a\nWORKDIR {directory}");
-        let files = [("config/database.yml", databases), ("Dockerfile", dockerfile.as_str())];
-        push(&world, &work, &[RAILS, &files[..]].concat()).await;
-        let meta = world.controller.state().releases.last().unwrap()["meta"].clone();
-        let findings: Value = serde_json::from_str(meta["git.findings"].as_str().unwrap()).unwrap();
-        assert_eq!(findings[0]["risk"], "temporary-sqlite");
-        assert_eq!(findings[0]["volume"], volume);
-    }
+    let findings = [BuildFinding::new(Risk::TemporarySqlite, "see app.py".to_owned())];
+    let stored =
+        || world.controller.state().releases.last().unwrap()["meta"]["git.findings"].clone();
+
+    world.controller.state().plan.errors = BuildFinding::to_report(&findings);
+    let (_, output) = push(&world, &work, &[("Dockerfile", "FROM a")]).await;
+    assert!(!output.contains("flynn-findings"), "{output}");
+    assert_eq!(BuildFinding::parse_list(stored().as_str().unwrap()), findings);
+
+    world.controller.state().plan.errors.clear();
+    push(&world, &work, &[]).await;
+    assert!(stored().is_null());
     world.stop().await;
 }

@@ -40,19 +40,16 @@ report_django_key() { echo '{"risk": "repository-key", "evidence": "SECRET_KEY"}
 # For settings that the build cannot evaluate.
 guess_django_risks() {
   if code_matches "[\"']django-insecure-"; then report_django_key; fi
-  if ! keeps_sqlite && code_matches 'db\.backends\.sqlite3'; then report_sqlite 'db.backends.sqlite3 in the settings'; fi
+  report_sqlite --django
 }
 
 # Makes all Python processes of the app, including those of the build, use settings that suit production.
 adjust_django_settings() {
-  local site=(.venv/lib/python*/site-packages) directories
+  local site=(.venv/lib/python*/site-packages)
   [ "$kind" = django ] || has_package django || return 0
-  # A build has no volumes. The database that it creates belongs in the slug, from which jobs copy it.
-  unset FLYNN_SQLITE_DIR
   add_module flynn_django_settings <"$here/lib/flynn_django_settings.py"
   add_module flynn_django_static <"$here/lib/flynn_django_static.py"
-  directories=$(realpath "$top" . "$(dirname "$(find_manage_py)")" | jq -Rnac '[inputs] | unique')
-  echo "import flynn_django_settings; flynn_django_settings.install(*$directories)" >"${site[0]}/flynn_django_settings.pth"
+  echo 'import flynn_django_settings; flynn_django_settings.install()' >"${site[0]}/flynn_django_settings.pth"
 }
 
 # Reports the risks in the settings, as the web process will probably see them.
@@ -60,6 +57,7 @@ check_django_settings() {
   local manage directory file settings facts alias database
   manage=$(find_manage_py)
   has_package django || return 0
+  : >"$TMPDIR/django-checked"
   if [ -z "$manage" ] || [[ $(web_command .) =~ SETTINGS_MODULE|--settings ]]; then guess_django_risks && return; fi
   directory=$(dirname "$manage")
   file=$directory/$(django_package "$manage")/wsgi.py

@@ -1,7 +1,7 @@
 """Replaces the settings that Django generates for development, after Django has read the project's.
 
 Every Python process of the app loads this module at startup, through a .pth file, so servers, workers and commands
-agree on the key and the database.
+agree on the key.
 """
 
 import os
@@ -11,8 +11,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-# The directories of the app and of its manage.py. The .pth file passes them to `install`.
-project_directories: "list[str]" = []
 # Whether Django itself must serve the static files, as it does in development.
 serves_static_files = False
 # The settings may add a committed .env file to os.environ, which is meant for development too.
@@ -41,36 +39,6 @@ def add_static_files(settings: "Any") -> None:
         settings.MIDDLEWARE = ["flynn_django_static.StaticFilesMiddleware", *settings.MIDDLEWARE]
 
 
-def copy_if_missing(source: str, target: str) -> None:
-    """Several jobs may do this at once. None of them sees a partial file, or replaces one that is in use."""
-    if os.path.lexists(target) or not os.path.isfile(source):
-        return
-    import shutil
-    import tempfile
-
-    with open(source, "rb") as original, tempfile.NamedTemporaryFile(dir=os.path.dirname(target), prefix=".copy-") as copy:
-        shutil.copyfileobj(original, copy)
-        copy.flush()
-        os.fsync(copy.fileno())
-        try:
-            os.link(copy.name, target)
-        except FileExistsError:
-            pass
-
-
-def move_sqlite_files(settings: "Any", directory: str) -> None:
-    """A volume cannot be mounted on the project's directory, so the files in it move to one that is a volume."""
-    for database in settings.DATABASES.values():
-        name = str(database.get("NAME") or ":memory:")
-        if not database.get("ENGINE", "").endswith(("sqlite3", "spatialite")) or name.startswith((":memory:", "file:")):
-            continue
-        path = os.path.realpath(name)
-        if os.path.dirname(path) in project_directories:
-            target = os.path.join(directory, os.path.basename(path))
-            copy_if_missing(path, target)
-            database["NAME"] = target
-
-
 def adjust(settings: "Any") -> None:
     has_unwanted_debug = settings.DEBUG and not is_debug_requested()
     if has_unwanted_debug:
@@ -82,8 +50,6 @@ def adjust(settings: "Any") -> None:
     # The router forwards only requests for the app's own domains.
     if not settings.ALLOWED_HOSTS:
         settings.ALLOWED_HOSTS = ["*"]
-    if VARIABLES.get("FLYNN_SQLITE_DIR"):
-        move_sqlite_files(settings, VARIABLES["FLYNN_SQLITE_DIR"])
 
 
 def patch(conf: "Any") -> None:
@@ -129,6 +95,5 @@ class ImportHook:
         return spec
 
 
-def install(*directories: str) -> None:
-    project_directories.extend(directories)
+def install() -> None:
     sys.meta_path.insert(0, ImportHook())

@@ -6,7 +6,7 @@ mod secret;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use controller_api::{META_SOURCE_FINDINGS, files};
+use controller_api::files;
 use slug::{AppJson, Variable};
 
 use super::method::Method;
@@ -69,10 +69,6 @@ pub(super) fn apply(
     if project.has_file("Gemfile") && project.has_file("config/application.rb") {
         let mut lines = secret::apply(&secret::rails(&project), &project, target, order);
         lines.extend(rails_databases::warning(&project, &target.app.name));
-        if let Some(finding) = rails_databases::sqlite_in_image(&project) {
-            let findings = serde_json::json!([finding]).to_string();
-            order.meta.insert(META_SOURCE_FINDINGS.to_owned(), findings);
-        }
         lines
     } else if project.has_file("artisan") && project.has_file("composer.json") {
         secret::apply(&secret::laravel(&project), &project, target, order)

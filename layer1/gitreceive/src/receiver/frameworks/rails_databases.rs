@@ -1,15 +1,12 @@
-//! Names the commands that add the databases which a Rails app's `config/database.yml` lists and the app lacks, and finds
-//! those that are SQLite files.
+//! Names the commands that add the databases which a Rails app's `config/database.yml` lists and the app lacks.
 //!
 //! Rails gives `DATABASE_URL` only to the database `primary`. Each other one reads `NAME_DATABASE_URL`, or else connects
 //! with the file's settings, which in a generated file name a database and a user that do not exist.
 
-use controller_api::{BuildFinding, Risk};
 use serde_norway::Value;
 
 use super::Project;
 use crate::receiver::app_json::printable;
-use crate::receiver::method::Method;
 
 const FILE: &str = "config/database.yml";
 const PRIMARY: &str = "primary";
@@ -33,32 +30,6 @@ pub(super) fn warning(project: &Project<'_>, app: &str) -> Vec<String> {
         lines.insert(0, format!("-----> WARN: {FILE} lists databases without a URL. To add them:"));
     }
     lines
-}
-
-/// Buildpacks find SQLite themselves. The generated Dockerfile runs the app in `/rails`, and has nothing in its `storage`.
-pub(super) fn sqlite_in_image(project: &Project<'_>) -> Option<BuildFinding> {
-    let Method::Dockerfile(dockerfile) = project.method else { return None };
-    let text = |config: &Value, name: &str| Some(setting(config, name)?.as_str()?.to_owned());
-    let databases = without_url(project);
-    let configs = databases.iter().map(|(_, config)| config);
-    let files: Vec<String> = configs
-        .filter(|config| text(config, "adapter").as_deref() == Some("sqlite3"))
-        .filter(|config| setting(config, "url").is_none())
-        .map(|config| text(config, "database").unwrap_or_default())
-        .filter(|file| file != ":memory:")
-        .collect();
-    if files.is_empty() {
-        return None;
-    }
-
-    let mut finding = BuildFinding::new(Risk::TemporarySqlite, FILE.to_owned());
-    let dockerfile = project.read(dockerfile);
-    let directory = dockerfile.lines().rev().find_map(|line| line.trim().strip_prefix("WORKDIR "));
-    if directory == Some("/rails") && files.iter().all(|file| file.starts_with("storage/")) {
-        finding.paths = files.iter().map(|file| format!("/rails/{file}")).collect();
-        finding.volume = Some("/rails/storage".to_owned());
-    }
-    Some(finding)
 }
 
 /// The names and settings of the databases for which the app has no variable with a URL.
