@@ -39,8 +39,13 @@ impl FromStr for Network {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let text = text.trim();
-        let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-        let network = network.map_err(|_| ParseNetworkError)?;
+        // ipnet reads `010.0.0.0` as decimal, and `inet_aton` as octal. The standard library refuses it.
+        let address = text.split_once('/').map_or(text, |(address, _)| address);
+        let address: IpAddr = address.parse().map_err(|_| ParseNetworkError)?;
+        let network = match text.contains('/') {
+            true => text.parse::<IpNet>().map_err(|_| ParseNetworkError)?,
+            false => IpNet::from(address),
+        };
         let before = if network.addr().is_ipv4() { MAPPED } else { 0 };
         Ok(Self { bits: bits(network.addr()), length: before + u32::from(network.prefix_len()) })
     }
@@ -99,6 +104,13 @@ mod tests {
         }
         for wrong in ["", "10.0.0", "10.0.0.0/33", "::/129", "10.0.0.0/x", "proxy.example"] {
             assert_eq!(wrong.parse::<Network>(), Err(ParseNetworkError), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn leading_zeros_are_refused() {
+        for ambiguous in ["010.0.0.0/8", "192.0.2.010", "::ffff:010.0.0.0/104"] {
+            assert_eq!(ambiguous.parse::<Network>(), Err(ParseNetworkError), "{ambiguous}");
         }
     }
 }
