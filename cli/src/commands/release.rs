@@ -163,6 +163,10 @@ fn read_json(file: &str, context: &mut Context<'_>) -> Result<Lossless<Release>>
     let invalid = |error| Error::msg(format!("invalid release in {file}: {error}"));
     let release: Release = serde_json::from_str(&text).map_err(invalid)?;
     let json: Value = serde_json::from_str(&text).map_err(invalid)?;
+    if let Some((path, replacement)) = merge::removed_member(&json) {
+        let text = format!("invalid release in {file}: the member {path:?} was removed");
+        return Err(Error::msg(text).hint(format!("use `{replacement}`")));
+    }
     for path in merge::unknown_members(&json, &serde_json::to_value(release).map_err(invalid)?) {
         context.stderr(format!(
             "warning: unknown member {path:?} in {file}: it has no effect unless the cluster is newer than this client"

@@ -83,6 +83,21 @@ async fn a_release_update_keeps_unknown_members() {
 }
 
 #[tokio::test]
+async fn a_release_update_refuses_removed_members() {
+    let demo = Demo::start().await;
+    let before = demo.release("demo").await;
+    for (file, replacement) in [
+        (r#"{"processes":{"web":{"cmd":["other"]}}}"#, "use `args`"),
+        (r#"{"processes":{"web":{"data":true}}}"#, "use `volumes`"),
+        (r#"{"artifact":"0f0e0d0c-1111-4222-8333-abcdefabcdef"}"#, "use `artifacts`"),
+    ] {
+        let output = demo.user.flynn_answering("-a demo release update -", file).await;
+        assert!(output.status == 1 && output.err.contains(replacement), "{output:?}");
+    }
+    assert_eq!(demo.release("demo").await, before);
+}
+
+#[tokio::test]
 async fn a_clean_release_update_keeps_nothing() {
     let demo = Demo::start().await;
     let output = demo.user.flynn_answering("-a demo release update - --clean", "{}").await;

@@ -49,6 +49,28 @@ pub(super) fn unknown_members(json: &Value, known: &Value) -> Vec<String> {
     paths
 }
 
+/// The path of a removed member that `json` has without its replacement, and that replacement. After the merge, the
+/// base release has the replacement, so the controller would ignore the member.
+pub(super) fn removed_member(json: &Value) -> Option<(String, &'static str)> {
+    const OF_PROCESS: [(&str, &str); 3] =
+        [("cmd", "args"), ("entrypoint", "args"), ("data", "volumes")];
+    let has_only = |object: &Value, removed: &str, replacement: &str| {
+        !is_blank(&object[removed]) && is_blank(&object[replacement])
+    };
+
+    if has_only(json, "artifact", "artifacts") {
+        return Some(("artifact".to_owned(), "artifacts"));
+    }
+    for (name, process) in members(&json["processes"]) {
+        for (removed, replacement) in OF_PROCESS {
+            if has_only(process, removed, replacement) {
+                return Some((format!("processes.{name}.{removed}"), replacement));
+            }
+        }
+    }
+    None
+}
+
 fn members(json: &Value) -> impl Iterator<Item = (&String, &Value)> {
     json.as_object().into_iter().flatten()
 }
