@@ -107,8 +107,8 @@ async fn a_restore_reports_warnings_refusals_and_lost_results() {
 async fn missing_databases_and_files_are_explained() {
     let (demo, ..) = with_redis().await;
     for (words, message) in [
-        ("mysql console", "No mysql database found. Provision one with `flynn resource add mysql`"),
-        ("mongodb dump -f x", "No mongodb database found."),
+        ("mysql console", "no mysql database found. Provision one with `flynn resource add mysql`"),
+        ("mongodb dump -f x", "no mongodb database found."),
         (
             "redis status --db x",
             "not a Redis database of this cluster\nhint: --db accepts: CACHE, REDIS",

@@ -58,7 +58,7 @@ async fn unreadable_and_truncated_volumes_fail_the_export_and_its_import() {
     let output = user.flynn("-a demo export -f e.tar").await;
     assert_eq!(output.status, 1, "{output:?}");
     for message in [
-        "volume web:/down of app demo is not in the export: service_unavailable: host host1 is unavailable",
+        "volume web:/down of app demo is not in the export: host host1 is unavailable",
         "volume web:/half of app demo is not in the export: the downloaded archive is truncated",
         "warning: volume web:/whole of app demo: \"log\" changed",
         "volume web:/whole of app demo changed while it was read, so its copy may be corrupt",

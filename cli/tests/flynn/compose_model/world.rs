@@ -362,7 +362,7 @@ volumes: {{{volume}: {{}}}}
             Step::Sleep => drop(self.on(Who::Web, "scale web --sleep-after 15m").await?),
             Step::Rollback(who) => {
                 let words = format!("-a {} release rollback -y", self.app(who).await?);
-                self.attempt(&words, &["Not enough releases"]).await?;
+                self.attempt(&words, &["not enough releases"]).await?;
                 return Ok(vec![(who, "variable".to_owned()), (who, "mount".to_owned())]);
             }
             Step::Fork(who) => {

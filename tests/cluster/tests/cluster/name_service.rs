@@ -18,13 +18,13 @@ const LOOKUPS: [&str; 5] = ["getaddrinfo", "getpwuid_r", "getpwnam_r", "getgrgid
 /// Functions that load character set converters or locales, which nothing prevents.
 const LOADERS: [&str; 2] = ["iconv_open", "newlocale"];
 
-/// A command for each program that links a lookup. It resolves `DOMAIN`, and fails to connect.
+/// A command for each program that links a lookup. It resolves `DOMAIN` or `controller.discoverd`, and fails to connect.
 const COMMANDS: [(&str, &str); 5] = [
     ("flynn", "apps"),
     ("flynn-host", "ps --host-url http://DOMAIN:1113"),
     ("sdutil", "--discoverd DOMAIN:1111 services web"),
     ("flynn-core", "postgres-load"),
-    ("flynn-component", "file get /file"),
+    ("flynn-component", "backup"),
 ];
 
 /// A directory that is both `/etc` and the first place for libraries.
@@ -40,7 +40,6 @@ impl System {
         let libraries = format!("usr/lib/{}-linux-gnu", std::env::consts::ARCH);
         let system =
             Self { etc: tempfile::tempdir().unwrap(), libraries: Path::new(&root).join(libraries) };
-        system.write("hosts", "127.0.0.1 listed.test controller.listed.test\n");
         system.compile(TRAP, &["-shared", "-fPIC", "-o", "libnss_trap.so.2"]);
         system.compile(CONTROL, &["-static", "-o", "control"]);
         system
@@ -58,16 +57,18 @@ impl System {
         assert!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr));
     }
 
-    /// Returns the exit code and stderr. The network namespace is empty, so nothing is sent anywhere.
+    /// Returns the exit code and output. The network namespace is empty, so nothing is sent anywhere.
     fn run(&self, program: &Path, line: &str, domain: &str) -> (Option<i32>, String) {
         let mut command = Command::new("unshare");
         command.args(["--mount", "--net", "bash", "-c", WITH_OWN_ETC, "-"]).arg(self.etc.path());
         command.args(["env", "-i", "FLYNNRC=/etc/flynnrc", "PGPASSWORD=unused", "LANG=C.UTF-8"]);
         command.arg(format!("LD_LIBRARY_PATH=/etc:{}", self.libraries.display()));
-        command.args([format!("PGHOST={domain}"), format!("BLOBSTORE_URL=http://{domain}")]);
+        command.arg(format!("PGHOST={domain}"));
+        command.args(["AUTH_KEY=unused", r#"BACKUP_SETTINGS={"location": "/etc/backups"}"#]);
         command.arg(program).args(line.replace("DOMAIN", domain).split(' '));
         let done = command.output().unwrap();
-        (done.status.code(), String::from_utf8_lossy(&done.stderr).into_owned())
+        let output = [done.stdout, done.stderr].concat();
+        (done.status.code(), String::from_utf8_lossy(&output).into_owned())
     }
 }
 
@@ -91,7 +92,11 @@ fn programs_load_no_name_service_module() {
         let control = system.run(Path::new("/etc/control"), "", "").0;
         assert!(matches!(control, None | Some(99)), "{module}: {control:?}");
 
-        for domain in ["listed.test", "unlisted.test"] {
+        let listed = "127.0.0.1 listed.test controller.listed.test controller.discoverd\n";
+        for (domain, hosts) in
+            [("listed.test", listed), ("unlisted.test", "127.0.0.1 other.test\n")]
+        {
+            system.write("hosts", hosts);
             let add = format!("cluster add --no-git -f -d -p {}= test DOMAIN key", "A".repeat(43));
             assert_eq!(system.run(&bin.join("flynn"), &add, domain).0, Some(0));
             for (program, line) in COMMANDS {
