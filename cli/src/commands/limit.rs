@@ -90,7 +90,6 @@ async fn set(process_type: &str, limits: &[String], context: &mut Context<'_>) -
     let send = || controller.change_limits(&app, process_type, &limits);
     let change = deploy::send_when_idle(&controller, &app, context, send).await?;
     let finished = deploy::finish_change(&controller, &app, &change, context).await;
-    // The original client writes this prefix with a capital letter.
     change.warnings.iter().try_for_each(|text| context.stderr(format!("Warning: {text}")))?;
     finished?;
     if context.is_terminal() || change.unchanged {

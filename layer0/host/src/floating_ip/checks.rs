@@ -95,7 +95,7 @@ pub(super) async fn monitor(host: Arc<Host>, participant: Arc<Participant>) {
     }
 }
 
-/// The first digit of the status of the router's health check. Older routers and other proxies respond with 404, and a port
+/// The first digit of the status of the router's health check. Other proxies respond with 404, and a port
 /// for TLS with an alert: both show that the server is running.
 async fn status_class(port: u16) -> io::Result<u8> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;

@@ -293,7 +293,7 @@ async fn ready<P: Provider>(State(server): Shared<P>) -> Result<()> {
     server.provider.ready().await
 }
 
-/// Old clients send no body, or an arbitrary one.
+/// A body that is missing or is not a [`ProvisionRequest`] selects the defaults.
 async fn create<P: Provider>(
     State(server): Shared<P>,
     Query(Selection { fence, .. }): Query<Selection>,

@@ -14,7 +14,7 @@ use crate::{ApiError, Result};
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The usable bytes of the server at this address. `None` if its driver is unavailable, or too old to report them.
+/// The usable bytes of the server at this address. `None` if its driver is unavailable or does not report them.
 pub async fn query_driver(host: &str, port: u16) -> Option<u64> {
     query(host, port).await.map(|space| space.usable)
 }

@@ -30,12 +30,6 @@ pub(crate) async fn set(
 
 fn forward(response: Result<BlobStorage, ClientError>) -> Result<Json<BlobStorage>> {
     response.map(Json).map_err(|error| {
-        let is_old = error.is_not_found()
-            || matches!(&error, ClientError::Status { status, .. } if *status == 405);
-        if is_old {
-            let text = "the blob store's version does not support buckets: run `flynn-host update`";
-            return ApiError::conflict(text).into();
-        }
         let unavailable = || {
             let cause = kit_diagnostics::with_causes(&error);
             ApiError::service_unavailable(format!("the blob store is unavailable: {cause}"))

@@ -106,7 +106,7 @@ pub(crate) async fn get(
     Ok(Json(job))
 }
 
-/// A job by its ID, name or process type. Old clients send any app with an ID, which only cluster admins may.
+/// A job by its ID, name or process type. Only cluster admins may name another app's job by its ID.
 async fn find(
     db: &impl kit_pg::GenericClient,
     caller: &Caller,
