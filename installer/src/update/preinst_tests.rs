@@ -40,6 +40,8 @@ fn only_a_stopped_host_or_a_cluster_of_0_6_0_is_updated() {
     let dir = temporary.path();
     fs::write(dir.join("flynn-host"), FLYNN_HOST).unwrap();
     fs::set_permissions(dir.join("flynn-host"), fs::Permissions::from_mode(0o755)).unwrap();
+    fs::write(dir.join("host.data-dir"), dir.to_str().unwrap()).unwrap();
+    fs::write(dir.join("flynn-init"), "another program").unwrap();
     let print =
         |command: &str, text: &str| fs::write(dir.join(format!("{command}.out")), text).unwrap();
     assert_eq!(refusal(dir, "0.5.0"), "");
@@ -63,6 +65,14 @@ fn only_a_stopped_host_or_a_cluster_of_0_6_0_is_updated() {
     let job = format!("the job of process {}", supervisor.id());
     let expected = format!("error: a version before 0.6.0 started these jobs of this host:\n{job}");
     assert_eq!(refusal(dir, "0.6.0"), expected);
+
+    // After a rollback, the jobs that the new daemon started do not stop the next attempt.
+    fs::write(dir.join("retired-images.json"), "").unwrap();
+    assert_eq!(refusal(dir, "0.6.0"), "");
+    fs::remove_file(dir.join("retired-images.json")).unwrap();
+
+    fs::copy("/bin/sh", dir.join("flynn-init")).unwrap();
+    assert_eq!(refusal(dir, "0.6.0"), "");
 
     daemon.wait().unwrap();
     assert_eq!(refusal(dir, "0.5.0"), too_old);
