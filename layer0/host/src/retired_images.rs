@@ -1,9 +1,12 @@
-//! Starts the data of a stopped host of 0.6.0 or earlier with this version's programs.
+//! Starts the data of a stopped host with this version's programs, if its own may be too old to run beside them.
 //!
 //! Stored jobs and the controller's releases name the system images of the version that created them, and an update can
 //! only replace those once the platform runs. So the first daemon that finds such data without running jobs records the
 //! host's system images as retired, and every job that names a retired image gets the current image of that name. The
 //! record is one file, which is written before any job starts. The layer store does not change.
+//!
+//! The record also has the version of the last daemon, so a later release only has to raise `OLDEST_SUPPORTED`. Releases
+//! up to 0.6.0 wrote no record, and all count as too old.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,7 +24,8 @@ use crate::supervisor::Supervisor;
 use crate::{credential, members};
 
 const FILE: &str = "retired-images.json";
-/// The images with components or database drivers. The engines' major versions are the same in all releases.
+/// The images with components or database drivers. An image must keep its engine's major version in all releases,
+/// because it gets the data directories of its predecessors.
 const SYSTEM_IMAGES: [&str; 12] = [
     "component",
     "core",
@@ -38,8 +42,9 @@ const SYSTEM_IMAGES: [&str; 12] = [
 ];
 /// Slugs link to its libraries, so they keep the version that they were built for, unless its layers are lost.
 const RUN_IMAGE: &str = "stack-run";
-/// The versions that must not run beside this one.
-const UNSUPPORTED_VERSIONS: [&str; 5] = ["0.1.", "0.2.", "0.3.", "0.4.", "0.5."];
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The oldest `MAJOR.MINOR` that may run beside this version, as in `packaging/preinst`.
+const OLDEST_SUPPORTED: (u32, u32) = (0, 6);
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a job waits for the import of its image.
 const IMPORT_TIMEOUT: Duration = Duration::from_secs(600);
@@ -60,6 +65,13 @@ pub enum RetireError {
     NotImported(String),
 }
 
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Record {
+    /// The version of the last daemon that ran with this data.
+    version: Option<String>,
+    retired: Vec<Retired>,
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Retired {
     /// The IDs of the layers, lowest first. It applies to the jobs whose layers begin with these.
@@ -78,29 +90,38 @@ enum Method {
     Overlay,
 }
 
-/// Writes the record unless it exists. Must be called before the daemon adopts its jobs.
+/// Updates the record after a change of version. Must be called before the daemon adopts its jobs.
 pub(crate) async fn record(host: &Host) -> Result<(), RetireError> {
     let data_dir = &host.config.data_dir;
-    if data_dir.join(FILE).exists() {
+    let Record { version, mut retired } = read(data_dir)?;
+    if version.as_deref() == Some(VERSION) {
         return Ok(());
     }
 
     let records = host.jobs.list().await;
     let jobs = Vec::from_iter(records.iter().map(|record| &record.active.job));
     let is_running = |job: &&Job| Supervisor::connect(&host.job_dir(&job.id)).is_ok();
-    if jobs.is_empty() || jobs.iter().any(is_running) {
-        // A new host, or a rolling update, which must be able to roll back. Both work on a full disk.
-        if let Err(error) = write(data_dir, &[]) {
-            tracing::warn!(%error, "cannot record that no image is retired");
+    let is_supported = version.is_some_and(|version| !is_too_old(&version));
+    if is_supported || jobs.is_empty() || jobs.iter().any(is_running) {
+        // A supported version, a new host, or a rolling update, which must be able to roll back. All work on a full disk.
+        if let Err(error) = write(data_dir, &retired) {
+            tracing::warn!(%error, "cannot record the daemon's version");
         }
         return Ok(());
     }
 
     refuse_old_peers(host).await?;
     let is_stored = |layer: &Layer| layer.key().is_ok_and(|key| host.layers.has(&key));
-    let retired = select(&host.images.all()?, &jobs, is_stored)?;
+    retired.extend(select(&host.images.all()?, &jobs, is_stored)?);
     tracing::info!(count = retired.len(), "retiring the system images of an earlier version");
     write(data_dir, &retired)
+}
+
+fn is_too_old(version: &str) -> bool {
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+    let major = numbers.next().flatten();
+    let minor = numbers.next().flatten();
+    major.zip(minor).is_some_and(|version| version < OLDEST_SUPPORTED)
 }
 
 async fn refuse_old_peers(host: &Host) -> Result<(), RetireError> {
@@ -109,8 +130,7 @@ async fn refuse_old_peers(host: &Host) -> Result<(), RetireError> {
     let queries = members::with_subnets(host).into_iter().map(|ip| async move {
         let client = credential::client(&members::url(host, ip), key).ok()?;
         let version = tokio::time::timeout(PEER_TIMEOUT, client.status()).await.ok()?.ok()?.version;
-        let is_old = UNSUPPORTED_VERSIONS.iter().any(|prefix| version.starts_with(prefix));
-        is_old.then_some(RetireError::OldPeer { ip, version })
+        is_too_old(&version).then_some(RetireError::OldPeer { ip, version })
     });
     let errors = futures_util::future::join_all(queries).await;
     errors.into_iter().flatten().next().map_or(Ok(()), Err)
@@ -164,7 +184,7 @@ fn find<'a>(retired: &'a [Retired], specs: &[Mountspec]) -> Option<&'a Retired> 
 pub(crate) async fn replace(host: &Host, job: &mut Job) -> Result<(), RetireError> {
     let deadline = Instant::now() + IMPORT_TIMEOUT;
     loop {
-        let retired = read(&host.config.data_dir)?;
+        let retired = read(&host.config.data_dir)?.retired;
         let Some(entry) = find(&retired, &job.mountspecs) else { return Ok(()) };
         match current_layers(&retired, &entry.image, &host.images) {
             Ok(layers) => {
@@ -209,7 +229,7 @@ fn apply(entry: &Retired, current: &[Layer], specs: &[Mountspec]) -> Vec<Mountsp
 
 /// Whether a retired image has no replacement yet.
 pub fn awaits_import(data_dir: &Path) -> Result<bool, RetireError> {
-    let retired = read(data_dir)?;
+    let retired = read(data_dir)?.retired;
     let images = Images::open(data_dir.join("images.json"));
     let names = BTreeSet::from_iter(retired.iter().map(|entry| entry.image.as_str()));
     Ok(names.into_iter().any(|name| current_layers(&retired, name, &images).is_err()))
@@ -218,7 +238,7 @@ pub fn awaits_import(data_dir: &Path) -> Result<bool, RetireError> {
 /// Takes the images that were just imported from `dir` off the record. They are on it if they were first imported before
 /// the daemon's start.
 pub fn keep_imported(data_dir: &Path, dir: &Path) -> Result<(), RetireError> {
-    let mut retired = read(data_dir)?;
+    let mut retired = read(data_dir)?.retired;
     let count = retired.len();
     for image in Images::open(data_dir.join("images.json")).all()? {
         if dir.join(format!("{}.json", image.name)).exists() {
@@ -233,11 +253,11 @@ fn ids(layers: &[Layer]) -> Vec<String> {
     layers.iter().map(|layer| layer.id.clone()).collect()
 }
 
-fn read(data_dir: &Path) -> Result<Vec<Retired>, RetireError> {
+fn read(data_dir: &Path) -> Result<Record, RetireError> {
     let path = data_dir.join(FILE);
     let parsed = match std::fs::read(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map_err(io::Error::from),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Record::default()),
         Err(error) => Err(error),
     };
     parsed.map_err(|source| RetireError::File { path, source })
@@ -245,7 +265,8 @@ fn read(data_dir: &Path) -> Result<Vec<Retired>, RetireError> {
 
 fn write(data_dir: &Path, retired: &[Retired]) -> Result<(), RetireError> {
     let path = data_dir.join(FILE);
-    let json = serde_json::to_vec(retired).map_err(io::Error::from);
+    let record = Record { version: Some(VERSION.to_owned()), retired: retired.to_vec() };
+    let json = serde_json::to_vec(&record).map_err(io::Error::from);
     let written = json.and_then(|json| kit_atomic_file::replace(&path, &json, 0o644));
     written.map_err(|source| RetireError::File { path, source })
 }
@@ -283,6 +304,30 @@ mod tests {
             Vec::from_iter(replaced.into_iter().map(|spec| spec.id)),
             ids(&layers(expected))
         );
+    }
+
+    #[test]
+    fn every_image_of_the_platform_is_listed() {
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../images");
+        let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name());
+        for file in files {
+            let Some(name) = file.to_str().unwrap().strip_suffix(".toml") else { continue };
+            let is_kept = [RUN_IMAGE, "test-apps"].contains(&name);
+            assert!(is_kept || SYSTEM_IMAGES.contains(&name), "add {name} to SYSTEM_IMAGES");
+        }
+    }
+
+    #[test]
+    fn the_package_refuses_the_same_versions() {
+        let (major, minor) = OLDEST_SUPPORTED;
+        let preinst = concat!(env!("CARGO_MANIFEST_DIR"), "/../../packaging/preinst");
+        let preinst = std::fs::read_to_string(preinst).unwrap();
+        assert!(preinst.contains(&format!("\"$version\" lt '{major}.{minor}.0~'")));
+
+        assert!(is_too_old("0.5.0+20270101"));
+        for version in [VERSION, "0.100.0", "1.0.0", "dev"] {
+            assert!(!is_too_old(version), "{version}");
+        }
     }
 
     #[test]
@@ -338,6 +383,6 @@ mod tests {
         keep_imported(data_dir, data_dir).unwrap();
 
         assert!(!awaits_import(data_dir).unwrap());
-        assert_replaced(&read(data_dir).unwrap(), "k", ("core", "K"), "K");
+        assert_replaced(&read(data_dir).unwrap().retired, "k", ("core", "K"), "K");
     }
 }
