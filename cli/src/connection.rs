@@ -27,10 +27,17 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 static IGNORES_PROXY: AtomicBool = AtomicBool::new(false);
+static ACCEPTS_OLDER_CLUSTER: AtomicBool = AtomicBool::new(false);
 
 /// Makes this process connect to clusters directly. For the installer, whose proxy is for the internet.
 pub fn ignore_proxy() {
     IGNORES_PROXY.store(true, Ordering::Relaxed);
+}
+
+/// Makes this process accept a cluster that is older than it. For `flynn-host cli`: a host is updated before the
+/// controller, and the operator needs the command to repair an update that has stopped in between.
+pub fn accept_older_cluster() {
+    ACCEPTS_OLDER_CLUSTER.store(true, Ordering::Relaxed);
 }
 
 /// Creates a client for the cluster's controller. Its first request fails if the cluster is older than this client.
@@ -40,8 +47,11 @@ pub(crate) fn connect(cluster: &Cluster) -> Result<Controller, Error> {
 
 /// Like [`connect`], for requests that may create a release.
 pub(crate) fn connect_as(cluster: &Cluster, author: Option<&str>) -> Result<Controller, Error> {
-    let check = ServerCheck::new("/ping", version::refuse_older_cluster);
     let http = client_of(cluster, &cluster.controller_url, author)?;
+    if ACCEPTS_OLDER_CLUSTER.load(Ordering::Relaxed) {
+        return Ok(Controller::from_http(http));
+    }
+    let check = ServerCheck::new("/ping", version::refuse_older_cluster);
     Ok(Controller::from_http(http.with_server_check(check)))
 }
 

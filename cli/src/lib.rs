@@ -54,7 +54,7 @@ pub use commands::cluster::backup::job::run_scheduled_backup;
 pub use commands::install::domain::{
     TRIAL_SUFFIX, domain_of_response, trial_domain, trial_domain_offer,
 };
-pub use connection::ignore_proxy;
+pub use connection::{accept_older_cluster, ignore_proxy};
 pub use context::Streams;
 pub use environment::Environment;
 pub use image::{ContainerImage, PullError};

@@ -34,6 +34,7 @@ pub async fn run(
     write!(file, "[[cluster]]\nName = \"host\"\nControllerURL = {url}\nKey = {key}\n")?;
     cli::install_tls();
     cli::ignore_proxy();
+    cli::accept_older_cluster();
     let flynnrc = Some(format!("/proc/self/fd/{}", file.as_raw_fd()).into());
     let environment =
         Environment { flynnrc, cluster: None, token: None, ..Environment::of_process(version) };

@@ -206,6 +206,8 @@ fn start_and_update(archive: &str, rotates_key: bool) {
         let without = update(&platform, &["--check"])?;
         ensure!(with_record == without, "{with_record}\n{without}");
         update(&platform, &["--restart-database"])?;
+        let credential = platform.node.client.credential().await?;
+        ensure!(credential.required, "the update has left the host credential optional");
         check_fixture_apps(&platform, OLD_JOB_NETWORK).await?;
         dashboard::responds(&platform).await?;
         dashboard::is_confined(&platform, "site").await?;

@@ -38,13 +38,17 @@ volumes:
 
 #[test]
 fn a_release_updates_the_previous_one_under_load() {
+    let current_programs = binaries().unwrap();
     on_packaged_cluster("engines", &path("FLYNN_TEST_OLD_BUILD"), async |cluster| {
         let (apps, project) = deploy(&cluster).await?;
         unsafe_apps::deploy(&cluster.platform).await?;
+        let node = &cluster.platform.node;
+        // As after an update that has stopped before the controller.
+        let mut cli = node.host.flynn_host(&current_programs, &["cli", "apps"]);
+        node.success(cli.env_remove("FLYNN_HOST_URL").env_remove("DISCOVERD"))?;
         let load = Load::at_rate(&format!("stack-web.{DOMAIN}"), 20);
         let since = Instant::now();
 
-        let node = &cluster.platform.node;
         ensure!(
             update_with_package(node)?.status()?.success(),
             "the update failed: {}",
@@ -99,6 +103,9 @@ async fn deploy(cluster: &Cluster) -> anyhow::Result<(Vec<App>, Example)> {
     let apps = apps::deploy(cluster).await?;
     cluster.platform.flynn(&["-a", apps[0].name, "env", "set", &format!("SECRET={SECRET}")])?;
     let project = create_project(&cluster.platform)?;
+    // As in a cluster that was installed before the host credential existed.
+    let node = &cluster.platform.node;
+    node.success(&mut node.operator(&["credential", "relax"])?)?;
     note("the earlier version runs");
     Ok((apps, project))
 }
@@ -203,6 +210,9 @@ async fn check_updated(cluster: &Cluster, apps: &[App], project: &Example) -> an
         let output = crate::update::update_on(node, &["--check", "--no-download"])?;
         ensure!(output.contains("all components are up to date"), "{output}");
         ensure!(!output.contains("keeps its previous layers"), "{output}");
+        let credential: host_api::CredentialStatus =
+            node.get_json(host_api::PORT, "/host/credential")?;
+        ensure!(credential.required, "{} does not require the host credential", node.host.id);
     }
     check_secret(platform, apps[0].name).await?;
     check_project(platform, project)?;
