@@ -48,6 +48,16 @@ fn files_and_keys_are_exchanged_with_the_age_program() {
     }
 }
 
+/// Version 0.6.0 did not write this file: a script with the byte layout of its encryptor did. It has two chunks.
+#[test]
+fn a_file_in_the_layout_of_0_6_opens() {
+    let key = Identity::parse_file(include_str!("../../tests/data/layout-0.6.identity")).unwrap();
+    let file = include_bytes!("../../tests/data/layout-0.6.age");
+
+    let text = Vec::from_iter((0..=250_u8).cycle().take(CHUNK + 7));
+    assert!(decrypted(&key, file).unwrap() == text);
+}
+
 #[test]
 fn changed_and_truncated_files_and_other_keys_are_refused() {
     let [key, other] = [(); 2].map(|()| [Identity::generate()]);
