@@ -81,6 +81,14 @@ pub(crate) async fn replace(
     let client = lock(target, database).await?;
     drop_copies(target, &client, name).await?;
     let staged = Database { name: format!("{STAGED}{name}"), ..database.clone() };
+    let hides_tables = logins::hides_tables(target, &client, database).await?;
+    if hides_tables && content.is_none() {
+        return Err(ApiError::validation_plain(
+            "cannot reset the database while tables are hidden from its read-only login, which could read them once \
+             they are created again: run `flynn pg read-only remove` first",
+        ));
+    }
+
     let restored = async {
         create_empty(&client, &staged.name, user, &Locale::read(&client, name).await?).await?;
         order(&client, &format!("REVOKE ALL ON DATABASE {STAGED}{name} FROM PUBLIC")).await?;
@@ -98,7 +106,7 @@ pub(crate) async fn replace(
                 progress.abortable(Box::pin(source::load(target, &staged, copy, progress))).await
             }
         };
-        let warnings = match loaded {
+        let mut warnings = match loaded {
             Err(_) if is_stopped(&client, &staged.name).await => return Err(space::exhausted()),
             loaded => loaded?,
         };
@@ -107,6 +115,9 @@ pub(crate) async fn replace(
         };
         if is_empty(&staged.name).await? && !is_empty(name).await? {
             return Err(empty_dump("pg"));
+        }
+        if hides_tables && !logins::has_privileges(&client, &staged).await? {
+            warnings.push(logins::check_exposure(progress)?.to_owned());
         }
         swap(target, &client, name).await.map(|()| warnings)
     };

@@ -4,7 +4,7 @@
 //! changes them too. The read-only password also depends on a salt in the role's comment, which is removed with it.
 
 use appliance_provider::{
-    ApiError, Database, DatabaseLogin, LoginRequest, Result, failure, random_salt,
+    ApiError, Database, DatabaseLogin, LoginRequest, Progress, Result, failure, random_salt,
 };
 use tokio_postgres::Client;
 
@@ -24,6 +24,16 @@ const ADOPT_LARGE_OBJECTS: &str = include_str!("logins/adopt.sql");
 const HAS_PRIVILEGES: &str = "SELECT FROM pg_shdepend, pg_database d WHERE datname = $2 AND deptype = 'a' \
      AND refobjid = (SELECT oid FROM pg_roles WHERE rolname = $1) \
      AND (dbid = d.oid OR (classid, objid) = (d.tableoid, d.oid)) LIMIT 1";
+/// Whether the role `$1` is denied a table or view of the database's owner.
+pub(crate) const HIDES_TABLES: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_class \
+     WHERE relkind IN ('r', 'p', 'v', 'm') AND relpersistence <> 't' \
+     AND relowner = (SELECT datdba FROM pg_catalog.pg_database WHERE datname = pg_catalog.current_database()) \
+     AND NOT (pg_catalog.has_table_privilege($1::name, pg_class.oid, 'SELECT') \
+     AND pg_catalog.has_schema_privilege($1::name, relnamespace, 'USAGE')))";
+const EXPOSED_TABLES: &str = "the dump has no privileges for the read-only login, which gets access to all restored \
+     tables, including hidden ones: repeat your REVOKE and GRANT statements after the restore";
+const AVOID_EXPOSURE: &str = "To keep them hidden meanwhile, run `flynn pg read-only remove` first, and add the login \
+     again when you are ready to repeat them";
 /// Some of the policies that name the role `$1`.
 const POLICIES: &str = "SELECT format('%I on %s', polname, polrelid::regclass) FROM pg_policy \
      JOIN pg_roles r ON r.oid = ANY (polroles) WHERE rolname = $1 ORDER BY 1 LIMIT 10";
@@ -166,6 +176,35 @@ async fn remove_reader(target: Target<'_>, client: &Client, database: &Database)
     retire(target, client, &user).await
 }
 
+/// Whether the database has a read-only login that is denied one of its tables.
+pub(crate) async fn hides_tables(
+    target: Target<'_>,
+    client: &Client,
+    database: &Database,
+) -> Result<bool> {
+    let user = reader(&database.user);
+    if !exists(client, &user).await? {
+        return Ok(false);
+    }
+    let found = rows(&enter(target, database).await?, HIDES_TABLES, &[&user]).await?;
+    Ok(found.first().is_some_and(|row| row.get::<_, bool>(0)))
+}
+
+/// Whether the read-only login has a privilege on or in the database.
+pub(crate) async fn has_privileges(client: &Client, database: &Database) -> Result<bool> {
+    Ok(!rows(client, HAS_PRIVILEGES, &[&reader(&database.user), &database.name]).await?.is_empty())
+}
+
+/// Refuses a load that exposes hidden tables, or returns the warning for a client that has consented. The controller shows
+/// the detail `fix` in place of its advice on objects that cannot be created.
+pub(crate) fn check_exposure(progress: &Progress) -> Result<&'static str> {
+    progress.check_omissions(&[EXPOSED_TABLES.to_owned()]).map_err(|mut refusal| {
+        refusal.detail.get_or_insert_default()["fix"] = AVOID_EXPOSURE.into();
+        refusal
+    })?;
+    Ok(EXPOSED_TABLES)
+}
+
 /// What the read-only login has to follow.
 #[derive(Clone, Copy)]
 pub(crate) enum Change {
@@ -195,7 +234,7 @@ pub(crate) async fn refresh_reader(target: Target<'_>, database: &Database, chan
             }
             Change::Database => {
                 confine_reader(target, name, &database.user).await?;
-                if rows(&client, HAS_PRIVILEGES, &[user, name]).await?.is_empty() {
+                if !has_privileges(&client, database).await? {
                     add_reader(target, &client, database, salt).await?;
                 }
             }

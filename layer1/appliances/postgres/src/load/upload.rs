@@ -33,13 +33,6 @@ const HAS_SETTINGS: &str = "EXISTS (SELECT FROM pg_catalog.pg_db_role_setting, p
 /// The objects that can have default privileges.
 const OBJECTS: &str = "SELECT ARRAY(SELECT oid FROM pg_catalog.pg_class UNION ALL SELECT oid FROM pg_catalog.pg_proc \
      UNION ALL SELECT oid FROM pg_catalog.pg_type UNION ALL SELECT oid FROM pg_catalog.pg_namespace)";
-/// Whether the role `$1` is denied a table or view of the user.
-const HIDES_TABLES: &str = "SELECT EXISTS (SELECT FROM pg_catalog.pg_class WHERE relkind IN ('r', 'p', 'v', 'm') \
-     AND relpersistence <> 't' AND pg_catalog.pg_get_userbyid(relowner) = current_user \
-     AND NOT (pg_catalog.has_table_privilege($1::name, oid, 'SELECT') \
-     AND pg_catalog.has_schema_privilege($1::name, relnamespace, 'USAGE')))";
-const EXPOSED_TABLES: &str = "the dump has no privileges for the read-only login, which gets access to all restored \
-     tables, including hidden ones: repeat your REVOKE and GRANT statements after the restore";
 const REVOKE_INHERITED: &str = include_str!("inherited.sql");
 /// While a restore waits for a lock, the app's queries wait behind it.
 const SETUP: &str = "SET synchronous_commit = on; SET lock_timeout = '2min'";
@@ -168,8 +161,7 @@ impl Upload {
         progress.check_omissions(self.session.report.omitted())?;
         if self.session.in_transaction {
             if hid_tables && self.lacks_privileges_of_reader() {
-                progress.check_omissions(&[EXPOSED_TABLES.to_owned()])?;
-                self.session.report.note(EXPOSED_TABLES);
+                self.session.report.note(logins::check_exposure(&progress)?);
             }
             self.commit(had_objects).await?;
         }
@@ -178,7 +170,7 @@ impl Upload {
 
     async fn hides_tables_from_reader(&mut self) -> Result<bool> {
         let Some(reader) = &self.roles.reader else { return Ok(false) };
-        let row = self.session.client.query_one(HIDES_TABLES, &[reader]).await;
+        let row = self.session.client.query_one(logins::HIDES_TABLES, &[reader]).await;
         row.and_then(|row| row.try_get(0))
             .map_err(|error| failure("cannot list the privileges", &error))
     }

@@ -134,7 +134,13 @@ async fn a_complete_restore_does_not_expose_a_hidden_table() {
     assert_eq!(server.restore(&shop, &without_reader, Clean).await.unwrap(), "");
 
     run(&shop, &format!("REVOKE ALL ON cards FROM \"{}_read\"", shop.env["PGUSER"])).await;
-    for mode in [Merge, Clean] {
+    let reset = server.provider.reset(&shop).await.unwrap().finish(|_| {}).await.unwrap_err();
+    assert!(reset.to_string().contains("`flynn pg read-only remove`"), "{reset}");
+    let started = server.provider.restore(&shop, |request| request.body(without_reader.clone()));
+    let refused = started.await.unwrap().finish(|_| {}).await.unwrap_err();
+    let detail = refused.api().unwrap().detail.as_ref().unwrap();
+    assert!(detail["fix"].as_str().unwrap().contains("`flynn pg read-only remove`"), "{detail}");
+    for mode in [Merge, Clean, Replace] {
         let error = server.restore(&shop, &without_reader, mode).await.unwrap_err();
         assert!(error.contains("completely: the dump has no privileges"), "{mode:?}: {error}");
         query(&reader, "TABLE cards").await.unwrap_err();

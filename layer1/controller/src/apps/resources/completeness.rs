@@ -110,12 +110,12 @@ impl Completeness {
         ClientError::Api { status: incomplete.status(), error: Box::new(self.refusal(incomplete)) }
     }
 
-    /// It keeps the code of `incomplete`, because a worker would take a conflict for a busy provider.
+    /// It keeps the code of `incomplete`, because a worker would take a conflict for a busy provider. A provider
+    /// can name another fix in the detail `fix`.
     pub(crate) fn refusal(&self, incomplete: &ApiError) -> ApiError {
-        let text = format!(
-            "{}. Repair or drop these objects in the source{}",
-            incomplete.message, self.preparation
-        );
+        let fix = incomplete.detail.as_ref().and_then(|detail| detail.get("fix")?.as_str());
+        let fix = fix.unwrap_or("Repair or drop these objects in the source");
+        let text = format!("{}. {fix}{}", incomplete.message, self.preparation);
         ApiError { code: incomplete.code, ..self.required.error(&text) }
     }
 

@@ -41,6 +41,22 @@ async fn a_consent_allows_one_incomplete_restore_or_fork() {
 }
 
 #[tokio::test]
+async fn a_refusal_names_the_providers_fix() {
+    let cluster = TestCluster::start().await;
+    let world = World::with_jobs(&cluster, "a", [0, 0]).await;
+    let detail = serde_json::json!({"reason": "incomplete", "fix": "Remove the login"});
+    let refusal = kit_http::ApiError::validation_plain("a table is hidden").with_detail(detail);
+    world.provider().fail_next(fixture::Call::Restore, refusal);
+
+    let api = cluster.api();
+    let id = world.resource.id.as_ref().unwrap();
+    let started = api.load_dump("postgres", id, None, None, |request| request.body("new"));
+    let refused = started.await.unwrap().finish(|_| {}).await.unwrap_err().to_string();
+
+    assert!(refused.contains("hidden. Remove the login. To accept this risk"), "{refused}");
+}
+
+#[tokio::test]
 async fn a_consent_allows_one_incomplete_point_in_time_restore() {
     let cluster = TestCluster::start().await;
     let world = World::with_jobs(&cluster, "a", [0, 0]).await;
