@@ -113,11 +113,35 @@ async fn a_rollback_keeps_a_volume_that_was_added_since() {
     demo.succeeds("-a demo env set LATER=1").await;
     let mounted = declared(&demo).await;
 
-    demo.succeeds(&format!("-a demo release rollback -y {}", demo.first)).await;
+    let output = demo.succeeds(&format!("-a demo release rollback -y {}", demo.first)).await;
 
+    let notice = "v4 keeps the volumes that were added since v1: web:/data.";
+    assert!(output.err.contains(notice), "{output:?}");
     assert_eq!(mounted[0]["path"], "/data");
     assert_eq!(declared(&demo).await, mounted);
     assert_eq!(demo.release("demo").await["env"].get("LATER"), None);
+}
+
+#[tokio::test]
+async fn a_rollback_is_refused_if_a_later_volume_is_on_another_host() {
+    let demo = with_volume().await;
+    let volumes = r#"[{"path": "/later"}]"#;
+    demo.succeeds("-a demo env set LATER=1").await;
+    let current = demo.current().await;
+    demo.sql(&format!(
+        "UPDATE releases SET processes = jsonb_set(processes, '{{web,volumes}}', '{volumes}') WHERE id = '{current}'"
+    ))
+    .await;
+    let later = demo.record_volume("demo", 2, "/later").await;
+    let place = |host: &str| format!("UPDATE volumes SET host_id = '{host}' WHERE id = '{later}'");
+    let rollback = format!("-a demo release rollback -y {}", demo.first);
+
+    demo.sql(&place("host1")).await;
+    demo.fails(&rollback, "those that were added since must be on the same host").await;
+
+    demo.sql(&place("host0")).await;
+    demo.succeeds(&rollback).await;
+    assert_eq!(declared(&demo).await[2]["path"], "/later");
 }
 
 #[tokio::test]

@@ -87,11 +87,31 @@ pub(super) async fn run(args: Args, context: &mut Context<'_>) -> Result<()> {
         };
         if let Some(deployed) = deployment.new_release.filter(|deployed| deployed != id) {
             let deployed = controller.release(&deployed).await?;
-            let notices = managed_variables::rollback_notices(&target, &deployed);
+            let mut notices = managed_variables::rollback_notices(&target, &deployed);
+            notices.extend(volume_notice(&target, &deployed));
             notices.iter().try_for_each(|notice| context.stderr(notice))?;
         }
     }
     context.stderr(format!("Successfully rolled back to release {name}."))
+}
+
+/// Names the volumes that a rollback has kept although its target lacks them.
+fn volume_notice(target: &Release, deployed: &Release) -> Option<String> {
+    let mut kept = Vec::new();
+    for (name, process) in &deployed.processes {
+        let earlier = target.processes.get(name).map_or(&[][..], |process| &process.volumes[..]);
+        let paths = process.volumes.iter().map(|volume| &volume.path);
+        let later = paths.filter(|path| earlier.iter().all(|volume| volume.path != **path));
+        kept.extend(later.map(|path| format!("{name}:{path}")));
+    }
+    (!kept.is_empty()).then(|| {
+        format!(
+            "{} keeps the volumes that were added since {}: {}.",
+            deployed.label(),
+            target.label(),
+            kept.join(", ")
+        )
+    })
 }
 
 /// Waits for a rollback to the same release that is already in progress.

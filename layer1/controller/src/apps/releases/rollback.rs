@@ -53,7 +53,9 @@ impl Plan {
             super::copied_files::check_rollback(&current, &target)?;
             Box::pin(super::sqlite::check_rollback(db, app, &current, &target)).await?;
             Places { release, values, .. } = keep_databases(db, &id, &target, &current).await?;
-            keep_volumes(&mut release, &current);
+            if keep_volumes(&mut release, &current) {
+                volumes::check_kept_volumes(db, &id, &target, &release).await?;
+            }
             super::resolve_references(&mut release)?;
         }
         Ok(Self { current, target, release, values, is_rollback })
@@ -119,8 +121,9 @@ pub(crate) async fn keep_databases(
 }
 
 /// Adds the writable volumes that only `current` mounts. Without them, the app would not find its files, and would write
-/// new ones to its temporary disk.
-fn keep_volumes(release: &mut Release, current: &Release) {
+/// new ones to its temporary disk. Returns whether there are any.
+fn keep_volumes(release: &mut Release, current: &Release) -> bool {
+    let mut has_added = false;
     for (name, process) in &mut release.processes {
         let Some(running) = current.processes.get(name) else { continue };
         for volume in &running.volumes {
@@ -134,9 +137,11 @@ fn keep_volumes(release: &mut Release, current: &Release) {
                 || super::copied_files::has_copies(current, volume);
             if stores_data && !belongs_to_release && !process.volumes.iter().any(is_same) {
                 process.volumes.push(volume.clone());
+                has_added = true;
             }
         }
     }
+    has_added
 }
 
 /// Checks only what the variables from `current` add: a deployer may return to a target that today's rules would refuse.

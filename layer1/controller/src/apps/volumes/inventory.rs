@@ -66,13 +66,56 @@ impl Inventory {
     /// The host that has the existing volumes of the process types with shared volumes. It must be a single one,
     /// because one-off jobs mount all of them.
     pub(super) fn host_of(&self, release: &Release) -> Result<Option<HostId>> {
+        single_host(self.of_sharing_types(release).into_iter())
+    }
+
+    fn of_sharing_types<'a>(&'a self, release: &'a Release) -> Vec<&'a Volume> {
         let shared = release.shared_volumes().filter_map(|(kind, it)| self.find(kind, it));
         let sharing = release.processes.iter().filter(|(_, it)| it.shared_volumes().count() > 0);
         let own = sharing.flat_map(|(kind, process)| {
             process.per_job_volumes().flat_map(move |path| self.own_at(kind, path))
         });
-        single_host(shared.chain(own))
+        shared.chain(own).collect()
     }
+}
+
+/// Refuses a rollback whose jobs would need volumes of several hosts. `release` is `target` with the later volumes.
+pub(crate) async fn check_kept_volumes(
+    db: &impl GenericClient,
+    app: &AppId,
+    target: &Release,
+    release: &Release,
+) -> Result<()> {
+    let inventory = Inventory::read(db, app).await?;
+    let sharing = inventory.of_sharing_types(release).into_iter();
+    let mut groups = vec![Vec::from_iter(sharing.map(|volume| vec![volume]))];
+    for (kind, process) in &release.processes {
+        let at_path = |path| Vec::from_iter(inventory.own_at(kind, path));
+        groups.push(Vec::from_iter(process.per_job_volumes().map(at_path)));
+    }
+    let Some((first, other)) = groups.iter().find_map(|mounts| separated(mounts)) else {
+        return Ok(());
+    };
+    Err(Error::invalid(format!(
+        "cannot roll back to {}: its volumes and those that were added since must be on the same host, but {} and {}. \
+         Move one with `flynn volume move`, or remove the later one with `flynn volume remove`",
+        target.label(),
+        location(first),
+        location(other)
+    )))
+}
+
+/// A volume whose host has none for another mount, and one of that mount's volumes. A mount has a volume per job.
+fn separated<'a>(mounts: &[Vec<&'a Volume>]) -> Option<(&'a Volume, &'a Volume)> {
+    mounts.iter().flatten().find_map(|volume| {
+        let mut elsewhere =
+            mounts.iter().filter(|mount| mount.iter().all(|other| other.host_id != volume.host_id));
+        elsewhere.find_map(|mount| mount.first()).map(|other| (*volume, *other))
+    })
+}
+
+fn location(volume: &Volume) -> String {
+    format!("{} is on {}", volume.label(), volume.host_id.as_ref().map_or("", HostId::as_str))
 }
 
 pub(super) fn single_host<'a>(
@@ -82,13 +125,10 @@ pub(super) fn single_host<'a>(
     let Some(other) = volumes.find(|other| other.host_id != first.host_id) else {
         return Ok(first.host_id.clone());
     };
-    let describe = |volume: &Volume| {
-        format!("{} is on {}", volume.label(), volume.host_id.as_ref().map_or("", HostId::as_str))
-    };
     Err(Error::invalid(format!(
         "the volumes of jobs that share one must be on the same host, but {} and {}. Copy the files of one to a new \
          volume with `flynn cp`",
-        describe(first),
-        describe(other)
+        location(first),
+        location(other)
     )))
 }

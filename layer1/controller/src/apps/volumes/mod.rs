@@ -25,6 +25,7 @@ use crate::state::Controller;
 use crate::store;
 use crate::store::change::{Change, Op};
 
+pub(crate) use inventory::check_kept_volumes;
 pub(crate) use removal::{adopt, adopt_all, check_rollback, list_orphaned, remove, restore};
 pub(crate) use returning::request as request_returning;
 

@@ -155,6 +155,12 @@ async fn started(
         let deployed = api.release(id).await?;
         let mut sentences = vec![release::notice(deployment, &deployed.label()).notice];
         sentences.extend(managed_variables::rollback_notices(target, &deployed));
+        let mounts = |release: &Release| -> usize {
+            release.processes.values().map(|process| process.volumes.len()).sum()
+        };
+        if mounts(&deployed) > mounts(target) {
+            sentences.push("The volumes that were added since stay mounted.".to_owned());
+        }
         done = Done::notice(sentences.join(" "));
     }
     Ok(done.go_to(app_path(app, "/deployments")))
