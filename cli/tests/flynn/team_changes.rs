@@ -87,8 +87,9 @@ async fn one_request_moves_the_database_and_then_rotates_its_password() {
     let moved = setup.cluster.put("/apps/shop/team", r#"{"team": "new"}"#).await.ok();
     let moved: controller_api::MovedApp = serde_json::from_value(moved).unwrap();
     assert_eq!(moved.exposed, []);
-    assert_eq!(moved.restart, None, "the operations deploy the app");
+    assert!(moved.restart.is_some());
     pause.reached().await;
+    assert!(api.running_deployment("shop").await.unwrap().is_none(), "the move waits for it");
     let waited = "SELECT 1 FROM worker_jobs JOIN operations ON operations.id::text = task ->> 'id' \
          WHERE request ->> 'kind' = 'rotate' AND due_at > operations.created_at + interval '1 second'";
     let client = setup.cluster.database.pool().client().await.unwrap();
@@ -193,32 +194,62 @@ async fn a_move_is_refused_while_a_job_would_stay_in_the_former_network() {
 
     let uuid = crate::demo::uuid(1);
     let release = cluster.release("shop").await;
-    let job = json!({
-        "id": format!("host0-{uuid}"), "uuid": uuid, "host_id": "host0", "app": release["app_id"],
-        "release": release["id"], "state": "up",
-    });
-    cluster.put(&format!("/apps/shop/jobs/{uuid}"), &job.to_string()).await.ok();
-    let refused = user.flynn("-a shop team move new").await;
-    let command = format!("`flynn -a shop kill host0-{uuid}`");
-    assert!(refused.status == 1 && refused.err.contains(&command), "{refused:?}");
+    for process_type in ["", "slugbuilder"] {
+        let job = json!({
+            "id": format!("host0-{uuid}"), "uuid": uuid, "host_id": "host0", "app": release["app_id"],
+            "release": release["id"], "state": "up",
+        });
+        cluster.put(&format!("/apps/shop/jobs/{uuid}"), &job.to_string()).await.ok();
+        cluster
+            .sql(&format!("UPDATE jobs SET type = '{process_type}' WHERE uuid = '{uuid}'"))
+            .await;
+        let refused = user.flynn("-a shop team move new").await;
+        let command = format!("`flynn -a shop kill host0-{uuid}`");
+        assert!(refused.status == 1 && refused.err.contains(&command), "{refused:?}");
+    }
     assert_eq!(cluster.api().app("shop").await.unwrap().team_name(), "default");
 }
 
 #[tokio::test]
-async fn a_move_is_refused_until_the_drains_are_removed() {
+async fn a_move_replaces_the_jobs_even_if_the_database_operations_fail() {
+    let setup = Setup::start().await;
+    let before = running_jobs(&setup.cluster).await;
+    let known = setup.password().await;
+    setup.old.fail_next(Call::Rotate, ApiError::validation_plain("damaged"));
+
+    let request = r#"{"team": "new", "move_databases": false}"#;
+    let moved = setup.cluster.put("/apps/shop/team", request).await.ok();
+    let mut moved: controller_api::MovedApp = serde_json::from_value(moved).unwrap();
+    let api = setup.cluster.api();
+    let rotation = api.follow_operation(moved.operations.remove(0), |_| {}).await.unwrap();
+
+    assert!(rotation.error.is_some() && setup.password().await == known, "{rotation:?}");
+    let after = running_jobs(&setup.cluster).await;
+    assert!(before.len() == 1 && after.len() == 1 && before != after, "{before:?} {after:?}");
+}
+
+#[tokio::test]
+async fn a_move_is_refused_until_the_drains_and_alert_channels_are_removed() {
     let (cluster, user) = without_database().await;
-    let insert = "INSERT INTO drains (id, app_id, format, url) \
+    let drain = "INSERT INTO drains (id, app_id, format, url) \
          SELECT gen_random_uuid(), id, 'json', 'https://logs.example/' FROM apps WHERE name = 'shop'";
-    cluster.sql(insert).await;
+    let to = json!({"type": "webhook", "url": "https://alerts.example/", "from": "", "to": []});
+    let channel = format!(
+        "INSERT INTO alert_channels (app_id, destination) SELECT id, '{to}' FROM apps WHERE name = 'shop'"
+    );
 
-    let refused = user.flynn("-a shop team move new").await;
-    assert!(refused.status == 1 && refused.err.contains("drain remove"), "{refused:?}");
+    for (insert, command) in [(drain, "drain remove"), (channel.as_str(), "alert remove")] {
+        cluster.sql(insert).await;
+        let refused = user.flynn("-a shop team move new").await;
+        assert!(refused.status == 1 && refused.err.contains(command), "{refused:?}");
 
-    let fix = refused.err.split('`').nth(1).unwrap().trim_start_matches("flynn ");
-    for words in [fix, "-a shop team move new"] {
-        let output = user.flynn(words).await;
-        assert_eq!(output.status, 0, "{words}: {output:?}");
+        let fix = refused.err.split('`').nth(1).unwrap().trim_start_matches("flynn ");
+        let output = user.flynn(fix).await;
+        assert_eq!(output.status, 0, "{fix}: {output:?}");
     }
+
+    let output = user.flynn("-a shop team move new").await;
+    assert_eq!(output.status, 0, "{output:?}");
 }
 
 #[tokio::test]

@@ -40,7 +40,8 @@ pub(super) async fn run(
         deploy::finish(controller, app, restart, context).await.map_err(|error| {
             error.hint(format!(
                 "the app is in its new team, but its jobs may still be in the former team's network: run \
-                 `flynn -a {app} restart`"
+                 `flynn -a {app} restart`. Any moves and rotations of its databases continue: follow them with \
+                 `flynn -a {app} team move {team}`"
             ))
         })?;
     }

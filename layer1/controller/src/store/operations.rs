@@ -145,6 +145,17 @@ pub(crate) async fn insert(change: &Change<'_>, new: &Unfinished) -> Result<()> 
     execute(change.tx(), query, values).await
 }
 
+/// Keeps workers from claiming an operation until a deployment has finished, unless it already waits for others.
+pub(crate) async fn wait_for(
+    change: &Change<'_>,
+    id: &OperationId,
+    deployment: &DeploymentId,
+) -> Result<()> {
+    let query = "UPDATE operations SET waits_for = ARRAY[$2::text::uuid] \
+         WHERE id = $1::text::uuid AND cardinality(waits_for) = 0";
+    execute(change.tx(), query, &[&id.as_str(), &deployment.as_str()]).await
+}
+
 /// The resources that an operation changes. The source of a fork is only read.
 pub(crate) fn reserved(request: &OperationRequest, report: &Operation) -> Vec<String> {
     let ids = [&report.resource, &report.replaced, &request.replace];

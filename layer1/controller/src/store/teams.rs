@@ -60,10 +60,10 @@ pub(crate) async fn take_redis_servers(
     all(change.tx(), query, values, |row| rows::parsed(row, "id")).await
 }
 
-/// The ID of one of the app's running one-off jobs.
+/// The ID of one of the app's running one-off jobs or builds.
 pub(crate) async fn running_one_off_job(db: &impl Db, app: &AppId) -> Result<Option<String>> {
     let query = "SELECT coalesce(cluster_id, uuid::text) AS id FROM jobs \
-         WHERE app_id = $1::text::uuid AND type = '' AND state IN ('starting', 'up') LIMIT 1";
+         WHERE app_id = $1::text::uuid AND type IN ('', 'slugbuilder') AND state IN ('starting', 'up') LIMIT 1";
     first(db, query, &[&app.as_str()], |row| rows::text(row, "id")).await
 }
 
