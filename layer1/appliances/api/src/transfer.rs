@@ -22,6 +22,8 @@ pub const REASON_NO_SPACE: &str = "no_space";
 pub const REASON_YIELDED: &str = "yielded";
 /// The reason of the error for a dump with objects that cannot be created, if the caller requires all of them.
 pub const REASON_INCOMPLETE: &str = "incomplete";
+/// The detail of such an error that names the next step, if that is not to repair the source.
+pub const DETAIL_FIX: &str = "fix";
 /// How many omitted objects that error names, and how many characters each gets.
 const MAX_OMISSIONS: usize = 3;
 const MAX_OMISSION_TEXT: usize = 450;

@@ -199,7 +199,8 @@ pub(crate) async fn has_privileges(client: &Client, database: &Database) -> Resu
 /// the detail `fix` in place of its advice on objects that cannot be created.
 pub(crate) fn check_exposure(progress: &Progress) -> Result<&'static str> {
     progress.check_omissions(&[EXPOSED_TABLES.to_owned()]).map_err(|mut refusal| {
-        refusal.detail.get_or_insert_default()["fix"] = AVOID_EXPOSURE.into();
+        refusal.detail.get_or_insert_default()[appliance_api::transfer::DETAIL_FIX] =
+            AVOID_EXPOSURE.into();
         refusal
     })?;
     Ok(EXPOSED_TABLES)

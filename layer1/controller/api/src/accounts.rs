@@ -167,8 +167,8 @@ pub struct MovedApp {
     /// The moves and rotations that were started, in the order in which they run for each database.
     #[serde(default)]
     pub operations: Vec<Operation>,
-    /// The restart that takes the app's jobs out of the former team's network. Absent if no job was running, or if
-    /// `operations` deploy the app.
+    /// The restart that takes the app's jobs out of the former team's network. `operations` wait for it. Absent if no job
+    /// was running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<crate::Deployment>,
 }

@@ -2,7 +2,7 @@
 //! `incomplete-restore` lets one of them leave out what cannot be created.
 
 use appliance_api::provider::ProviderClient;
-use appliance_api::transfer::REASON_INCOMPLETE;
+use appliance_api::transfer::{DETAIL_FIX, REASON_INCOMPLETE};
 use controller_api::{App, ConsentRequired, Risk, Role};
 use kit_http::{ApiError, ClientError};
 use kit_ids::AppId;
@@ -110,10 +110,9 @@ impl Completeness {
         ClientError::Api { status: incomplete.status(), error: Box::new(self.refusal(incomplete)) }
     }
 
-    /// It keeps the code of `incomplete`, because a worker would take a conflict for a busy provider. A provider
-    /// can name another fix in the detail `fix`.
+    /// It keeps the code of `incomplete`, because a worker would take a conflict for a busy provider.
     pub(crate) fn refusal(&self, incomplete: &ApiError) -> ApiError {
-        let fix = incomplete.detail.as_ref().and_then(|detail| detail.get("fix")?.as_str());
+        let fix = incomplete.detail.as_ref().and_then(|detail| detail.get(DETAIL_FIX)?.as_str());
         let fix = fix.unwrap_or("Repair or drop these objects in the source");
         let text = format!("{}. {fix}{}", incomplete.message, self.preparation);
         ApiError { code: incomplete.code, ..self.required.error(&text) }
