@@ -80,35 +80,40 @@ fn linked<'a>(program: &Path, functions: &[&'a str]) -> Vec<&'a str> {
     functions.iter().copied().filter(|name| symbols.contains(&format!(" {name}\n"))).collect()
 }
 
+/// Runs every program on a system whose name service begins with `module`.
+fn run_programs(bin: &Path, module: &str, domain: &str, hosts: &str) {
+    let system = System::new();
+    system.write("hosts", hosts);
+    system.write("nsswitch.conf", &format!("hosts: {module} files dns\npasswd: {module} files\n"));
+    let control = system.run(Path::new("/etc/control"), "", "").0;
+    assert!(matches!(control, None | Some(99)), "{module}: {control:?}");
+
+    let add = format!("cluster add --no-git -f -d -p {}= test DOMAIN key", "A".repeat(43));
+    assert_eq!(system.run(&bin.join("flynn"), &add, domain).0, Some(0));
+    for (program, line) in COMMANDS {
+        let (status, errors) = system.run(&bin.join(program), line, domain);
+        assert_eq!(status, Some(1), "{program} {line}: {errors}");
+        let has_tried = errors.contains(domain) || errors.contains("cannot connect");
+        assert!(has_tried, "{program} {line}: {errors}");
+    }
+    assert_eq!(system.run(&bin.join("flynn-init"), "", "").0, Some(64));
+    assert_eq!(system.run(&bin.join("flynn-runner"), "", "").0, Some(1));
+}
+
 #[test]
 fn programs_load_no_name_service_module() {
-    let (system, bin) = (System::new(), binaries().unwrap());
-    // `hesiod` is a real module, which loads the other C library.
-    for module in ["trap", "hesiod"] {
-        system.write(
-            "nsswitch.conf",
-            &format!("hosts: {module} files dns\npasswd: {module} files\n"),
-        );
-        let control = system.run(Path::new("/etc/control"), "", "").0;
-        assert!(matches!(control, None | Some(99)), "{module}: {control:?}");
-
-        let listed = "127.0.0.1 listed.test controller.listed.test controller.discoverd\n";
-        for (domain, hosts) in
-            [("listed.test", listed), ("unlisted.test", "127.0.0.1 other.test\n")]
-        {
-            system.write("hosts", hosts);
-            let add = format!("cluster add --no-git -f -d -p {}= test DOMAIN key", "A".repeat(43));
-            assert_eq!(system.run(&bin.join("flynn"), &add, domain).0, Some(0));
-            for (program, line) in COMMANDS {
-                let (status, errors) = system.run(&bin.join(program), line, domain);
-                assert_eq!(status, Some(1), "{program} {line}: {errors}");
-                let has_tried = errors.contains(domain) || errors.contains("cannot connect");
-                assert!(has_tried, "{program} {line}: {errors}");
+    let bin = &binaries().unwrap();
+    let listed = "127.0.0.1 listed.test controller.listed.test controller.discoverd\n";
+    let domains = [("listed.test", listed), ("unlisted.test", "127.0.0.1 other.test\n")];
+    // In parallel, because the backup job retries its connection for half a minute.
+    std::thread::scope(|scope| {
+        // `hesiod` is a real module, which loads the other C library.
+        for module in ["trap", "hesiod"] {
+            for (domain, hosts) in domains {
+                scope.spawn(move || run_programs(bin, module, domain, hosts));
             }
         }
-        assert_eq!(system.run(&bin.join("flynn-init"), "", "").0, Some(64));
-        assert_eq!(system.run(&bin.join("flynn-runner"), "", "").0, Some(1));
-    }
+    });
 
     let crates = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../bin")).unwrap();
     let names = crates.map(|entry| entry.unwrap().file_name().into_string().unwrap());
