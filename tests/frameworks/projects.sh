@@ -55,6 +55,7 @@ new_php_project() {
   new_directory
   echo '{}' >composer.json
   write public/index.php <<<'<?php echo "Hello from PHP";'
+  # shellcheck disable=SC2016 # the variables are PHP's
   write public/visitor.php <<<'<?php echo count(array_unique([$_SERVER["REMOTE_ADDR"], $_SERVER["HTTP_X_FORWARDED_FOR"], $_SERVER["HTTP_X_REAL_IP"]])), " address";'
   write public/form.php <<<'<?php echo "Received ", filter_input(INPUT_POST, "name");'
   write public/download.php <<<'<?php header("Content-Type: application/octet-stream"); readfile("large.bin");'
