@@ -126,6 +126,11 @@ pub(crate) async fn delete_directory(store: &Store, dir: &str) -> Result<Respons
 }
 
 async fn mode(store: &Store, headers: &HeaderMap) -> Result<UploadMode, Error> {
+    // Appends are not supported, and ignoring the header would replace the file.
+    if headers.contains_key("Blobstore-Offset") {
+        return Err(Error::BadRequest);
+    }
+
     let Some(source) = headers.get("Blobstore-Copy-From") else { return Ok(UploadMode::Replace) };
     let file = catalogue::find(&store.pool, source.to_str().unwrap_or_default()).await?;
     file.map(UploadMode::Copy).ok_or(Error::NotFound)

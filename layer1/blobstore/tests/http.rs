@@ -161,6 +161,7 @@ async fn captured_exchanges(store: &Store) {
 
     let text = [("content-type", "text/plain")];
     assert_eq!(store.status(put("/a/b.txt", &text, "foobar")).await, 200);
+    assert_eq!(store.status(put("/a/b.txt", &[("blobstore-offset", "6")], "!")).await, 400);
     assert_eq!(store.body("/a/b.txt").await, "foobar");
     assert_eq!(store.head("/a/b.txt", "etag").await, FOOBAR_TAG);
     assert_eq!(store.head("/a/b.txt", "content-type").await, "text/plain");
