@@ -58,6 +58,10 @@ fn only_a_stopped_host_or_a_cluster_of_0_6_0_is_updated() {
     let expected =
         format!("error: components or database servers are older than version 0.6.0:\n{kept}");
     assert_eq!(refusal(dir, "0.6.0"), expected);
+    print("update", "components to update: gitreceive, discoverd");
+    assert!(refusal(dir, "0.6.0").ends_with("\ncomponents to update: gitreceive, discoverd"));
+    print("update", "components to update: gitreceive");
+    assert_eq!(refusal(dir, "0.6.0"), "");
     print("update", "all components are up to date");
     assert_eq!(refusal(dir, "0.6.0"), "");
 
