@@ -25,7 +25,7 @@ import tomllib
 
 VOLUME = "/var/lib/sqlite"
 SERVER_URL = re.compile(r"(jdbc:)?(postgres(ql)?|mysql2?|mariadb|trilogy|mssql|sqlserver|libsql|mongodb)(\+\w+)?://")
-SERVER_VARIABLES = ("DB_HOST", "PGHOST", "TURSO_DATABASE_URL")
+SERVER_VARIABLES = ("DATABASE_HOST", "DB_HOST", "MYSQL_HOST", "PGHOST", "POSTGRES_HOST", "TURSO_DATABASE_URL")
 SQLITE_URL = r"(?:jdbc:)?sqlite3?(?:\+\w+)?:"
 DATABASE_VARIABLE = re.compile(r"(\w+_)?(DATABASE|DB|SQLITE3?)(_(URL|URI|PATH|FILE|FILE_?NAME))?")
 NOT_WRITTEN = re.compile(r":memory:|mode=(memory|ro\b)|read[oO]nly: *true")
@@ -44,7 +44,7 @@ IMPORTS = re.compile(
 )
 SKIPPED = re.compile(
     r"\..*|(.*[._-])?(tests?|spec|dev|development|local)([._-].*)?|conftest\.py|e2e|docs?|examples?|scripts|"
-    r"node_modules|vendor|venv|site-packages|public|static"
+    r"testutils?|testdata|fixtures|node_modules|vendor|venv|site-packages|public|static"
 )
 # The generated Dockerfile of Rails has nothing in this directory, so a volume there hides no file.
 RAILS_STORAGE = "/rails/storage"
@@ -189,6 +189,9 @@ class Project:
     def in_rails(self) -> Iterator[Database]:
         sections = re.split(r"(?m)^(?=\w+:)", read_code("config/database.yml"))
         environment = self.variables.get("RAILS_ENV", "production")
+        # A Dockerfile may take it from a build argument.
+        if "$" in environment:
+            environment = "production"
         own = "".join(section for section in sections if section.startswith(f"{environment}:"))
         blocks = dict(re.findall(r"(?m)^  (\w+):.*\n((?: {3}.*\n?|\n)*)", own))
         for name, block in (blocks if "primary" in blocks else {"primary": own}).items():
@@ -245,6 +248,9 @@ class Project:
         """The places in the code that open a database, each with its location if that is a constant."""
         for path, text in self.sources.items():
             if "sqlite" not in text or (path.suffix == ".py" and self.is_django) or (path.suffix != ".py" and not has_driver):
+                continue
+            # Code that reads the server's address opens SQLite as its fallback. In doubt, only a slug can get a volume.
+            if self.top == "/" and any(has_server({name: value}) and name in text for name, value in self.environment.items()):
                 continue
             for arguments in re.findall(rf"(?:{CALLS.get(path.suffix, CALLS['.js'])})(?=(\s*.*))", text):
                 is_temporary = NOT_WRITTEN.search(arguments) or arguments.startswith(")")

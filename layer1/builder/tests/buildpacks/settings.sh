@@ -169,6 +169,11 @@ test_sqlite_is_found_in_the_sources_of_an_image() {
 :null|FROM a|shop/settings.py|ENGINE = "django.db.backends.sqlite3"
 /www/database/database.sqlite:null|FROM a\nWORKDIR /www\nENV DATABASE_URL=postgres://db/a|config/database.php|'default' => env('DB_CONNECTION', 'sqlite'),
 /rails/storage/a:/rails/storage|FROM a\nWORKDIR /rails|config/database.yml|production:\n  adapter: sqlite3\n  database: storage/a
+/rails/storage/a:/rails/storage|FROM a\nWORKDIR /rails\nENV RAILS_ENV=$RAILS_ENV|config/database.yml|production:\n  adapter: sqlite3\n  database: storage/a
+|FROM a\nENV POSTGRES_HOST=db|shop/settings.py|ENGINE = "django.db.backends.sqlite3"
+|FROM a\nENV DATABASE_URL=postgres://db/a|app.py|url = os.getenv("DATABASE_URL")\ndb = connect(url) if url else sqlite3.connect("dev.db")
+:null|FROM a\nENV DATABASE_URL=postgres://db/a|cache.py|sqlite3.connect("cache.db")
+|FROM a|testutil/db.py|sqlite3.connect("a.db")
 /other/storage/a:null|FROM a\nWORKDIR /other|config/database.yml|production:\n  adapter: sqlite3\n  database: storage/a
 CASES
   printf postgres://db/a >"$TMPDIR/env/DATABASE_URL"

@@ -162,6 +162,25 @@ async fn a_rollback_to_a_slug_without_the_volume_needs_consent() {
 }
 
 #[tokio::test]
+async fn a_rollback_keeps_a_volume_that_needs_no_links() {
+    let server = Server::start().await;
+    let api = server.api();
+    server.post("/apps", r#"{"name": "shop"}"#).await.ok();
+    let without_sqlite = json!({"risk": "repository-key", "evidence": "settings.py"});
+    let mut in_storage = finding(Some("/rails/storage/a.sqlite3"));
+    in_storage["volume"] = "/rails/storage".into();
+    let earlier = build(&server, "shop", Some(without_sqlite)).await.unwrap();
+    make_current(&server, &earlier).await;
+    let current = build(&server, "shop", Some(in_storage)).await.unwrap();
+    make_current(&server, &current).await;
+
+    let deployment = api.deploy("shop", &earlier.id.unwrap()).await.unwrap();
+    let path = format!("/releases/{}", deployment.new_release.unwrap());
+    let release = server.get(&path).await.ok();
+    assert_eq!(release["processes"]["web"]["volumes"][0]["path"], "/rails/storage");
+}
+
+#[tokio::test]
 async fn an_app_whose_build_has_only_warned_is_unsafe() {
     let server = Server::start().await;
     let api = server.api();

@@ -133,7 +133,7 @@ fn keep_volumes(release: &mut Release, current: &Release) -> bool {
             };
             let stores_data = !volume.delete_on_stop && !volume.read_only;
             // These depend on the links in the release's slug, or on its files.
-            let belongs_to_release = super::sqlite::is_automatic(volume)
+            let belongs_to_release = super::sqlite::is_linked(volume)
                 || super::copied_files::has_copies(current, volume);
             if stores_data && !belongs_to_release && !process.volumes.iter().any(is_same) {
                 process.volumes.push(volume.clone());

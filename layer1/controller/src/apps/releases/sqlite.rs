@@ -18,7 +18,8 @@ const DIRECTORY: &str = "/var/lib/sqlite";
 /// The process types of one-off jobs and builds. One-off jobs get the shared volumes of all other types.
 const WITHOUT_VOLUMES: [&str; 2] = ["release", "slugbuilder"];
 /// The variables and URL schemes with which an app has a database server.
-const SERVER_VARIABLES: [&str; 3] = ["DB_HOST", "PGHOST", "TURSO_DATABASE_URL"];
+const SERVER_VARIABLES: [&str; 6] =
+    ["DATABASE_HOST", "DB_HOST", "MYSQL_HOST", "PGHOST", "POSTGRES_HOST", "TURSO_DATABASE_URL"];
 const SERVER_SCHEMES: [&str; 10] = [
     "postgres",
     "postgresql",
@@ -175,9 +176,9 @@ pub(super) async fn check_rollback(
     Err(consent::refusal(app, risk, "", &text))
 }
 
-/// Whether a push has added the volume for a database.
-pub(super) fn is_automatic(volume: &VolumeReq) -> bool {
-    volume.name.starts_with(NAME)
+/// Whether a push has added the volume for the links in a slug.
+pub(super) fn is_linked(volume: &VolumeReq) -> bool {
+    volume.name.starts_with(NAME) && volume.path == DIRECTORY
 }
 
 /// The slug or the image that a release's build has created.
